@@ -53,6 +53,8 @@ lazy from kvcluster.client.interface import (
     prefix_end,
 )
 lazy from kvcluster.client.keepalive import KeepAlive, keep_alive
+lazy from kvcluster.client.mirror import Mirror
+lazy from kvcluster.client.mirrored_keys import Change
 lazy from kvcluster.client.namespace import Namespaced
 lazy from kvcluster.client.opening import Opening
 lazy from kvcluster.client.remote import RemoteClient, connect
@@ -81,6 +83,7 @@ lazy from kvcluster.errors import (
     RequestTooLargeError,
     StoppedError,
     TooManyLearnersError,
+    TransientError,
     UnhealthyClusterError,
 )
 lazy from kvcluster.harness.faults.handles import AsyncFault, Fault
@@ -115,6 +118,7 @@ __all__ = [
     "AsyncLastingFault",
     "AsyncMemberHandle",
     "BadLeaderTransfereeError",
+    "Change",
     "Client",
     "ClientClosedError",
     "Cluster",
@@ -143,6 +147,7 @@ __all__ = [
     "MemberInfo",
     "MemberProcess",
     "MemberStatus",
+    "Mirror",
     "Namespaced",
     "NoLeaderError",
     "NotEnoughStartedMembersError",
@@ -171,6 +176,7 @@ __all__ = [
     "TlsConfig",
     "TlsFiles",
     "TooManyLearnersError",
+    "TransientError",
     "TxnOp",
     "TxnResult",
     "UnavailableError",

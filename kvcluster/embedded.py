@@ -28,8 +28,8 @@ Upstream: server/etcdserver/api/v3client.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol, Unpack
 
@@ -57,6 +57,7 @@ from kvcluster.client.leader import needs_leader
 from kvcluster.client.opening import opening
 from kvcluster.client.queue import WatchQueue
 from kvcluster.errors import (
+    CallTimeoutError,
     CompactedError,
     EmptyKeyError,
     EtcdError,
@@ -237,7 +238,7 @@ class EmbeddedClient(UnaryCalls):
     async def _call(self, path: str, payload: bytes, *, is_read: bool) -> bytes:
         loop = asyncio.get_running_loop()
         deadline_s = loop.time() + self._timeout_s
-        async with asyncio.timeout_at(deadline_s if is_read else None):
+        async with _limit_read(self._timeout_s if is_read else None):
             while True:
                 host = await self._host_for_call()
                 try:
@@ -275,7 +276,8 @@ class EmbeddedClient(UnaryCalls):
         request = pb.LeaseKeepAliveRequest(ID=id)  # rejects an ID beyond 64 bits, which a follower could not forward
         host = await self._wait_for_election(await self._host_for_call())
         if host.member.is_storage_stalled:
-            await asyncio.wait_for(host.wait_for_storage(), self._timeout_s)
+            async with _limit_read(self._timeout_s):
+                await host.wait_for_storage()
         future: asyncio.Future[LeaseResponse | EtcdError] = asyncio.get_running_loop().create_future()
         host.member.leader_requests.renew(request.ID, partial(_settle, future))
         host.wake()
@@ -301,7 +303,8 @@ class EmbeddedClient(UnaryCalls):
             host = await self._host_for_call()
         member = host.member
         if member.is_storage_stalled:
-            await asyncio.wait_for(host.wait_for_storage(), self._timeout_s)
+            async with _limit_read(self._timeout_s):
+                await host.wait_for_storage()
         if serializable or (member.is_leader and member.is_only_voter and not member.is_write_paused):
             return member
         loop = asyncio.get_running_loop()
@@ -612,6 +615,7 @@ class EmbeddedWatcher(Watcher):
         self._ticker: asyncio.TimerHandle | None = None
         self._has_received = False
         self._wants_progress = False
+        self._was_interrupted = False
 
     def __aiter__(self) -> EmbeddedWatcher:
         return self
@@ -629,6 +633,10 @@ class EmbeddedWatcher(Watcher):
     @property
     def is_established(self) -> bool:
         return self._subscription is not None
+
+    @property
+    def was_interrupted(self) -> bool:
+        return self._was_interrupted
 
     async def request_progress(self) -> None:
         self._wants_progress = True
@@ -658,6 +666,7 @@ class EmbeddedWatcher(Watcher):
         """Unsubscribes from the member; later events are read from the history."""
         if self._subscription is not None and self.member is not None:
             self.member.hub.cancel(self._subscription)
+            self._was_interrupted = True
         self._host = self.member = self._subscription = None
 
     def fail(self, error: Exception) -> None:
@@ -780,6 +789,18 @@ class _Call:
 def _is_int64(number: object) -> bool:
     """Returns whether an argument is a plain int that protobuf's int64 can hold."""
     return type(number) is int and _MIN_INT64 <= number <= _MAX_INT64
+
+
+@asynccontextmanager
+async def _limit_read(timeout_s: float | None) -> AsyncIterator[None]:
+    """Like `asyncio.timeout`, but raises CallTimeoutError."""
+    try:
+        async with asyncio.timeout(timeout_s) as timeout:
+            yield
+    except TimeoutError as error:
+        if timeout.expired():
+            raise CallTimeoutError(may_be_applied=False) from error
+        raise
 
 
 async def _run_steps[T](steps: Steps[T], turn_cost: int) -> T:

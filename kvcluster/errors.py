@@ -22,6 +22,7 @@ __all__ = [
     "AuthNotEnabledError",
     "AuthOldRevisionError",
     "BadLeaderTransfereeError",
+    "CallTimeoutError",
     "CompactedError",
     "ConfigError",
     "ConnectionLostError",
@@ -84,6 +85,7 @@ __all__ = [
     "TooManyLearnersError",
     "TooManyOpsError",
     "TooManyRequestsError",
+    "TransientError",
     "UnhealthyClusterError",
     "UnimplementedError",
     "UnknownMethodError",
@@ -116,6 +118,27 @@ class CorruptLogError(KvClusterError):
             "data directory. Otherwise restore into a new directory what `kvcluster snapshot save` saved, or the newest file "
             "*.snapshot of this directory: kvcluster snapshot restore"
         )
+
+
+class TransientError(Exception):
+    """The base class of the errors after which a retry may succeed, such as a missing leader, a timeout or a lost connection.
+
+    A read can always be retried. Retry a write only if `may_be_applied` is false, or if the write has a condition.
+    Each of these errors is also an EtcdError or an OSError.
+
+    Attributes:
+        may_be_applied: Whether a write that raised this error may have been applied, or may still be applied.
+    """
+
+    may_be_applied = True
+
+
+class CallTimeoutError(TransientError, TimeoutError):
+    """A call of a client got no response within its timeout."""
+
+    def __init__(self, message: str = "the store did not respond in time", *, may_be_applied: bool = True) -> None:
+        super().__init__(message)
+        self.may_be_applied = may_be_applied
 
 
 class EtcdError(KvClusterError):
@@ -220,16 +243,18 @@ class NoSpaceError(EtcdError):
     message = "etcdserver: mvcc: database space exceeded"
 
 
-class TooManyRequestsError(EtcdError):
+class TooManyRequestsError(EtcdError, TransientError):
     """The member has too many unfinished requests. This request had no effect."""
 
     message = "etcdserver: too many requests"
+    may_be_applied = False
 
 
-class NoLeaderError(EtcdError):
+class NoLeaderError(EtcdError, TransientError):
     """The member knows no leader, and the call requires one."""
 
     message = "etcdserver: no leader"
+    may_be_applied = False
 
 
 class CorruptClusterError(EtcdError):
@@ -256,19 +281,19 @@ class NotLeaderError(EtcdError):
     message = "etcdserver: not leader"
 
 
-class LeaderChangedError(EtcdError):
+class LeaderChangedError(EtcdError, TransientError):
     """The leader changed while a linearizable read waited. The read can be retried."""
 
     message = "etcdserver: leader changed"
 
 
-class StoppedError(EtcdError):
+class StoppedError(EtcdError, TransientError):
     """The member stopped before it completed the request. A write may have taken effect."""
 
     message = "etcdserver: server stopped"
 
 
-class RequestTimeoutError(EtcdError):
+class RequestTimeoutError(EtcdError, TransientError):
     """The member has given up the request. A write may still be applied, even minutes later.
 
     The message may continue with a likely cause, such as ", possibly due to previous leader failure".
@@ -277,7 +302,7 @@ class RequestTimeoutError(EtcdError):
     message = "etcdserver: request timed out"
 
 
-class DeadlineExceededError(EtcdError, TimeoutError):
+class DeadlineExceededError(EtcdError, TransientError, TimeoutError):
     """A write has waited in vain for its member to get a leader. The gRPC code is DEADLINE_EXCEEDED.
 
     A server sends the same status when the deadline of a call has passed, so it does not prove that a write had no effect.
@@ -286,10 +311,11 @@ class DeadlineExceededError(EtcdError, TimeoutError):
     message = "context deadline exceeded"
 
 
-class ProposalDroppedError(EtcdError):
+class ProposalDroppedError(EtcdError, TransientError):
     """The leader has rejected a write, because it is transferring its leadership. The write had no effect."""
 
     message = "raft proposal dropped"
+    may_be_applied = False
 
 
 class MemberNotFoundError(EtcdError):
@@ -555,18 +581,18 @@ class CorruptSnapshotError(KvClusterError):
     """The data of a snapshot is invalid. The message names the section and the defect."""
 
 
-class ConnectionLostError(KvClusterError, ConnectionError):
+class ConnectionLostError(KvClusterError, TransientError, ConnectionError):
     """No endpoint could be reached, or the connection was lost before the response arrived.
 
     Attributes:
-        maybe_sent: Whether the request may have reached the server. If so, a write may or may not have taken effect.
+        maybe_sent: Whether the request may have reached the server. It equals `may_be_applied`.
     """
 
     message = "connection lost"
 
     def __init__(self, message: str | None = None, *, maybe_sent: bool = False) -> None:
         super().__init__(message)
-        self.maybe_sent = maybe_sent
+        self.maybe_sent = self.may_be_applied = maybe_sent
 
 
 class LeaseLost(KvClusterError):

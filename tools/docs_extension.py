@@ -45,6 +45,8 @@ INTERNAL = (
     "kvcluster.client.remote.RemoteClient.__init__",
     "kvcluster.client.sync.SyncClient.__init__",
     "kvcluster.client.sync.SyncNamespaced.__init__",
+    "kvcluster.client.mirror.Mirror.__init__",
+    "kvcluster.client.sync_mirror.SyncMirror.__init__",
     "kvcluster.cluster.in_process.aio.AsyncCluster.clock",
     "kvcluster.cluster.in_process.aio.AsyncCluster.faults",
     "kvcluster.cluster.in_process.aio.AsyncCluster.inspect_member",

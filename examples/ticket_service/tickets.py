@@ -14,8 +14,8 @@ import signal
 from contextlib import closing
 from functools import partial
 
-from kvcluster import Client, ClientClosedError, Server, ServerConfig, Stm, run_stm
-from kvcluster.errors import EtcdError, StoppedError
+from kvcluster import Client, ClientClosedError, Server, ServerConfig, Stm, TransientError, run_stm
+from kvcluster.errors import StoppedError
 
 ATTEMPT_S = 1.0
 """The timeout of one attempt. A write that was on its way to a leader that has stopped gets no response."""
@@ -37,9 +37,9 @@ async def take_ticket(client: Client, request_id: bytes) -> bytes:
         try:
             async with asyncio.timeout(ATTEMPT_S):
                 return await run_stm(client, take)
-        except StoppedError, ClientClosedError:
+        except StoppedError:  # this process's own member
             raise
-        except EtcdError, TimeoutError:
+        except TransientError, TimeoutError:
             # The write may have been applied nevertheless. Then the next attempt finds its ticket.
             await asyncio.sleep(BACKOFF_S)
 

@@ -10,6 +10,7 @@
 calls             all RPCs as methods             concurrency   locks and elections
 namespace         keys under a prefix             sync          blocking client for code without an event loop
 stm               software transactional memory   holding       the short forms `lock` and `lead`
+mirror            a live copy of a prefix         registration  a key that is kept alive, and put back
 
 Read interface.py first: the embedded client (kvcluster.embedded) shares its protocol and types. Modules are imported
 lazily, because the embedded client needs only the interface. This package exports what the API server and the load tester

@@ -38,7 +38,9 @@ from kvcluster.client.interface import (
     resolve_deleted_range,
     resolve_range,
 )
+from kvcluster.client.mirror import Mirror
 from kvcluster.client.ownership import LeaseOwner
+from kvcluster.client.registration import Registration
 from kvcluster.errors import LeaseNotFoundError
 from kvcluster.support.configuration.argument_types import check_choice, checked
 
@@ -177,6 +179,16 @@ class UnaryCalls(Client):
     @checked
     async def leader(self, name: bytes) -> KeyValue:
         return await Election(Session(self), name).leader()
+
+    # -- Mirrors and registrations ----------------------------------------------------------------------------------
+
+    @checked
+    def mirror(self, prefix: bytes) -> AbstractAsyncContextManager[Mirror]:
+        return Mirror(self, *resolve_range(None, b"", prefix))
+
+    @checked
+    def register(self, key: bytes, value: bytes, *, ttl_s: int = DEFAULT_TTL_S) -> AbstractAsyncContextManager[None]:
+        return Registration(self, key, value, ttl_s)
 
     # -- Cluster: listing, adding, removing and changing members ------------------------------------------------------
 

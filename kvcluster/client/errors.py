@@ -9,7 +9,7 @@ Upstream: api/v3rpc/rpctypes, client/v3/retry.go.
 from __future__ import annotations
 
 from kvcluster import errors
-from kvcluster.errors import ConnectionLostError, EtcdError, KvClusterError
+from kvcluster.errors import CallTimeoutError, EtcdError, KvClusterError, TransientError
 
 # The gRPC status codes that the client handles (grpc/grpc: doc/statuscodes.md).
 CANCELLED = 1
@@ -28,7 +28,7 @@ class RpcError(EtcdError):
         self.code = code
 
 
-class UnavailableError(EtcdError):
+class UnavailableError(EtcdError, TransientError):
     """gRPC code 14 (UNAVAILABLE) with an unknown message. Reads are retried on another endpoint. `code` is the gRPC code."""
 
     def __init__(self, message: str | None = None, *, code: int = UNAVAILABLE) -> None:
@@ -67,7 +67,7 @@ def error_of(code: int, message: str) -> KvClusterError | TimeoutError:
     if code == UNIMPLEMENTED:
         return errors.UnimplementedError(message)
     if code == DEADLINE_EXCEEDED:
-        return TimeoutError(message)
+        return CallTimeoutError(message)
     if code == RESOURCE_EXHAUSTED and "message larger than max" in message:  # the transport's limit on a request
         return errors.RequestTooLargeError(message)
     if code == UNAVAILABLE:
@@ -89,27 +89,21 @@ def error_from_cancel_reason(reason: str, compact_revision: int) -> EtcdError:
 TOKEN_ERRORS = (errors.InvalidAuthTokenError, errors.AuthOldRevisionError, errors.UserEmptyError)
 """Errors after which a client with a password must authenticate again: its token expired, or permissions changed."""
 
-_UNAVAILABLE = (
-    UnavailableError,
-    errors.NoLeaderError,
-    errors.LeaderChangedError,
-    errors.StoppedError,
-    errors.RequestTimeoutError,
-)
-_NEVER_PROPOSED = (errors.NoLeaderError, errors.ProposalDroppedError)
-
 
 def is_endpoint_failure(error: BaseException) -> bool:
-    """Returns whether the error concerns the member and not the request, so that another member may succeed."""
-    return isinstance(error, (ConnectionLostError, TimeoutError, *_UNAVAILABLE, *_NEVER_PROPOSED))
+    """Returns whether the error concerns the member and not the request, so that another member may succeed.
+
+    The rejection of an overloaded member reaches the caller instead, who can slow down.
+    """
+    return isinstance(error, TransientError | TimeoutError) and not isinstance(error, errors.TooManyRequestsError)
 
 
 def is_retryable(error: BaseException, *, is_read: bool) -> bool:
-    """Returns whether the request may be retried on another endpoint.
+    """Returns whether the client itself may retry the request on another endpoint.
 
     A read is retried if the server was unavailable (gRPC code 14) or the connection was lost. A write is retried only
     if it certainly had no effect: it was never sent, or the member reported that it never entered the Raft log.
     """
-    if isinstance(error, ConnectionLostError):
-        return is_read or not error.maybe_sent
-    return isinstance(error, _UNAVAILABLE if is_read else _NEVER_PROPOSED)
+    if not isinstance(error, TransientError) or isinstance(error, TimeoutError | errors.TooManyRequestsError):
+        return False
+    return is_read or not error.may_be_applied

@@ -48,6 +48,18 @@ def build_closed_error(lease: int) -> LeaseLost:
     return _LeaseLostAtClose(f"lease {lease:x} cannot be kept alive: {ClientClosedError.message}")
 
 
+def build_loss(message: str, cause: Exception) -> LeaseLost:
+    """Returns a LeaseLost. It is also a ClientClosedError or a StoppedError if its cause is."""
+    if isinstance(cause, ClientClosedError):
+        loss: LeaseLost = _LeaseLostAtClose(message)
+    elif isinstance(cause, StoppedError):
+        loss = _LeaseLostAtStop(message)
+    else:
+        loss = LeaseLost(message)
+    loss.__cause__ = cause
+    return loss
+
+
 def build_gone_error(lease: int) -> LeaseLost:
     """Returns the error for a lease that the store no longer has."""
     return LeaseLost(f"lease {lease:x} is gone: it expired or was revoked")

@@ -43,8 +43,10 @@ from kvcluster.client.interface import (
     resolve_range,
 )
 from kvcluster.client.keepalive import wait_stopped
+from kvcluster.client.mirror import Mirror
 from kvcluster.client.opening import opening
 from kvcluster.client.ownership import find_lease_owner
+from kvcluster.client.registration import Registration
 from kvcluster.errors import EmptyKeyError
 from kvcluster.support.configuration.argument_types import checked
 
@@ -264,6 +266,16 @@ class Namespaced(_Wrapper):
         return Session(cast(Client, self), ttl_s=ttl_s)
 
     @checked
+    def mirror(self, prefix: bytes) -> AbstractAsyncContextManager[Mirror]:
+        """Keeps a live copy of keys of the namespace during an `async with` block, like `Client.mirror`."""
+        return Mirror(cast(Client, self), *resolve_range(None, b"", prefix))
+
+    @checked
+    def register(self, key: bytes, value: bytes, *, ttl_s: int = DEFAULT_TTL_S) -> AbstractAsyncContextManager[None]:
+        """Keeps a key in the namespace during an `async with` block, like `Client.register`."""
+        return Registration(cast(Client, self), key, value, ttl_s)
+
+    @checked
     async def leader(self, name: bytes) -> KeyValue:
         """Returns the key and the value of the leader of an election of the namespace, like `Client.leader`."""
         return await Election(Session(cast(Client, self)), name).leader()
@@ -332,6 +344,10 @@ class NamespacedWatcher(Watcher):
     @property
     def is_established(self) -> bool:
         return self._watcher.is_established
+
+    @property
+    def was_interrupted(self) -> bool:
+        return self._watcher.was_interrupted
 
     async def request_progress(self) -> None:
         await self._watcher.request_progress()

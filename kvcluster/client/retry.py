@@ -5,7 +5,7 @@
       the member fails, outcome unknown       --> raises that error; the next call goes to the next endpoint
       the leader drops the proposal           --> the same endpoint, with the same backoff --> call ...
       the request is rejected                 --> raises that error
-      timeout_s expires                       --> raises the last error, or TimeoutError for a write in flight
+      timeout_s expires                       --> raises the last error, or CallTimeoutError for a write in flight
 
 The backoff doubles from MIN_BACKOFF_S to MAX_BACKOFF_S, with 10 % jitter against a thundering herd (clientv3 waits 25
 ms after it has tried a quorum). Each endpoint gets only a share of a read's timeout, because a frozen member accepts
@@ -30,7 +30,7 @@ from kvcluster.client.channel import Channel
 from kvcluster.client.errors import is_endpoint_failure, is_retryable
 from kvcluster.client.leader import PROBE_KEY
 from kvcluster.client.pool import ChannelPool
-from kvcluster.errors import EtcdError, NotSupportedForLearnerError, ProposalDroppedError
+from kvcluster.errors import CallTimeoutError, EtcdError, NotSupportedForLearnerError, ProposalDroppedError
 from kvcluster.support.concurrency.tasks import Nursery
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.timing import unpatched
@@ -98,12 +98,13 @@ async def call_with_retry[T](
 ) -> T:
     """Runs `attempt` on a connected channel until it succeeds or must not be retried.
 
-    When `timeout_s` expires, it raises the error of the last failed attempt. It raises TimeoutError if there is none,
+    When `timeout_s` expires, it raises the error of the last failed attempt. It raises CallTimeoutError if there is none,
     or if a write is in flight: an earlier error would wrongly say that the write had no effect. If the pool has a
     `write_timeout_s`, a write that was sent waits that long for its response instead. With `is_hedged`, the caller
     decides when an endpoint is too slow.
     """
     last_error: Exception | None = None
+    is_writing = False
     backoff = Backoff(len(pool))
     write_timeout_s = pool.write_timeout_s
     share_s = timeout_s / min(len(pool), 3) if len(pool) > 1 and not is_hedged else None
@@ -144,10 +145,12 @@ async def call_with_retry[T](
                 if is_writing and write_timeout_s is not None:  # the write was rejected, so none is in flight
                     call_timeout.reschedule(deadline_s)
                 await backoff.wait()
-    except TimeoutError:
+    except TimeoutError as timeout:
         if last_error is not None and not isinstance(last_error, TimeoutError):
             raise last_error from last_error.__cause__
-        raise
+        if isinstance(timeout, EtcdError):
+            raise
+        raise CallTimeoutError(*timeout.args[:1], may_be_applied=is_writing) from timeout
 
 
 async def call_hedged[T](pool: ChannelPool, attempt: Callable[[Channel], Awaitable[T]], *, timeout_s: float) -> T:

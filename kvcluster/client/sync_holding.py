@@ -137,8 +137,10 @@ class SyncSession:
         return self._session.is_lost or not self._thread.is_running
 
 
-Begin = Callable[[object], Awaitable[tuple[Session, Any]]]
-"""Opens a session for a holder, and returns it with what the block holds."""
+Opened = AbstractAsyncContextManager[Any]
+"""A session or a registration that has been entered."""
+Begin = Callable[[object], Awaitable[tuple[Opened, Any]]]
+"""Opens a session or a registration for a holder, and returns it with what the block holds."""
 
 
 def begin_of(holding: AbstractAsyncContextManager[Any]) -> Begin:
@@ -147,26 +149,26 @@ def begin_of(holding: AbstractAsyncContextManager[Any]) -> Begin:
     return holding.begin
 
 
-class SyncHolding[SyncHeld: (SyncLock, SyncElection, SyncSession)]:
-    """The context manager of the blocking `lock`, `lead` and `session`.
+class SyncHolding[SyncHeld]:
+    """The context manager of the blocking `lock`, `lead`, `session` and `register`.
 
     It can be entered many times, also by several threads at once.
     """
 
-    def __init__(self, thread: LoopThread, begin: Begin, held_class: type[SyncHeld]) -> None:
+    def __init__(self, thread: LoopThread, begin: Begin, wrap: Callable[[LoopThread, Any], SyncHeld]) -> None:
         self._thread = thread
         self._begin = begin
-        self._held_class: type[SyncHeld] = held_class
-        self._entered: list[tuple[object, Session]] = []
+        self._wrap = wrap
+        self._entered: list[tuple[object, Opened]] = []
         """The open blocks, each with its holder. Only the client's thread uses it."""
 
     def __enter__(self) -> SyncHeld:
         holder = _find_holder()
-        begun: list[tuple[object, Session]] = []
+        begun: list[tuple[object, Opened]] = []
 
         async def begin() -> Any:
-            session, held = await self._begin(holder)
-            begun.append((holder, session))
+            opened, held = await self._begin(holder)
+            begun.append((holder, opened))
             self._entered.append(begun[0])
             return held
 
@@ -175,7 +177,7 @@ class SyncHolding[SyncHeld: (SyncLock, SyncElection, SyncSession)]:
                 await self._end(begun[0], error)
 
         try:
-            return self._held_class(self._thread, self._run(begin))
+            return self._wrap(self._thread, self._run(begin))
         except BaseException as error:
             with suppress(ClientClosedError):  # Ctrl-C may have discarded the result of a call that succeeded
                 self._thread.run(undo, error)
@@ -209,6 +211,6 @@ class SyncHolding[SyncHeld: (SyncLock, SyncElection, SyncSession)]:
                 self._thread.run(cancel_tasks, started)
             raise
 
-    async def _end(self, use: tuple[object, Session], error: BaseException | None) -> None:
+    async def _end(self, use: tuple[object, Opened], error: BaseException | None) -> None:
         self._entered.remove(use)
         await use[1].__aexit__(None if error is None else type(error), error, None)

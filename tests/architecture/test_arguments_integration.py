@@ -163,7 +163,7 @@ VALID = {
     "config": scheduler.SchedulerConfig(), "type": "READ",
 }  # fmt: skip
 """Values for the required parameters, by name. The methods of the fixtures have theirs in their records."""
-ALSO_NEEDED = {"range": {"key": b"a"}}
+ALSO_NEEDED = {"range": {"key": b"a"}, "RangeOp": {"key": b"a"}, "DeleteOp": {"key": b"a"}}
 """Optional parameters without which a method fails for another reason."""
 RECORDED_AS = {
     apiserver.KubeCluster: apiserver.LocalCluster, apiserver.AsyncKubeCluster: apiserver.LocalCluster,
@@ -248,7 +248,7 @@ async def call(case: Case, instances: list[Any]) -> None:
             positional = [arguments.pop(name)] if name in arguments else []
         elif parameter.default is parameter.empty and parameter.kind is not parameter.VAR_KEYWORD:
             arguments.setdefault(name, valid.get(name, 0))
-    arguments = ALSO_NEEDED.get(case.method, {}) | arguments
+    arguments = ALSO_NEEDED.get(case.method or case.owner.__name__, {}) | arguments
     result = function(*positional, **arguments)
     if type(result) in USES:
         result = USES[type(result)](result)

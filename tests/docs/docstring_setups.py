@@ -125,11 +125,13 @@ data = peer.take_output()
     "kvcluster.client.holding": STORE_CLIENT,
     "kvcluster.client.interface": ETCD + STORE_CLIENT,
     "kvcluster.client.keepalive": STORE_CLIENT + "lease = await client.grant(60)",
+    "kvcluster.client.mirror": STORE_CLIENT,
     "kvcluster.client.namespace": STORE_CLIENT,
     "kvcluster.client.opening": STORE_CLIENT,
     "kvcluster.client.remote": ETCD,
     "kvcluster.client.stm": STORE_CLIENT,
     "kvcluster.client.sync": ETCD,
+    "kvcluster.client.sync_mirror": ETCD + "from kvcluster.client.sync import connect",
     "kvcluster.client.sync_holding": ETCD + "from kvcluster.client.sync import connect",
     "kvcluster.virtual_time.callees": "review = {}\nasync def post(review): ...",
     "kvcluster.cluster.faults": """

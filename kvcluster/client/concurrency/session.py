@@ -14,6 +14,7 @@ from kvcluster.client.claims import Claim, State, Turns
 from kvcluster.client.interface import (
     DEFAULT_TTL_S,
     Client,
+    LeaseInfo,
 )
 from kvcluster.client.keepalive import KeepAlive, build_gone_error
 from kvcluster.client.leader import confirm_leader
@@ -122,15 +123,20 @@ class Session:
         loop = asyncio.get_running_loop()
         if self._owns_lease:
             await confirm_leader(self.client)
-            renewed_s = loop.time()
-            info = await self.client.grant(self._ttl_s)
+            asked_s = loop.time()
+            async with self._lease_owner.granting(self.client, self._ttl_s) as info:
+                await self._open(info, asked_s)
         else:
             asked_s = loop.time()
             info = await self.client.time_to_live(self.lease)
             if info.ttl_s < 0:
                 raise build_gone_error(self.lease)
-            renewed_s = asked_s - (info.granted_ttl_s - info.ttl_s)
+            await self._open(info, asked_s - (info.granted_ttl_s - info.ttl_s))
+        return self
 
+    async def _open(self, info: LeaseInfo, renewed_s: float) -> None:
+        """Begins the block with a lease whose TTL counts from `renewed_s`, a time of the event loop."""
+        loop = asyncio.get_running_loop()
         # After an election, for example, too little of the TTL may be left for the first renewal in the background.
         if loop.time() - renewed_s > info.granted_ttl_s / 2:
             renewed_s = loop.time()
@@ -139,14 +145,13 @@ class Session:
             except LeaseNotFoundError:
                 raise build_gone_error(info.id) from None
 
-        await self._lease_owner.check_open()  # the new lease has no key yet, so it blocks nobody until it expires
+        await self._lease_owner.check_open()
         self.lease = info.id
         self._keep_alive = KeepAlive(self.client, self.lease, info.granted_ttl_s, interrupt=True)
         self._keep_alive._start(renewed_s)
         if self._owns_lease:
             self._open_lease = self._lease_owner.add(self._keep_alive, is_lock=self._origin is not None)
         self._is_open = True
-        return self
 
     async def __aexit__(
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None

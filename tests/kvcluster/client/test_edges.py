@@ -72,7 +72,7 @@ def test_error_class_is_found_by_the_message():
 
 def test_error_with_an_unknown_message_is_classified_by_its_code():
     assert type(error_of(12, "unknown service x")) is errors.UnimplementedError
-    assert type(error_of(4, "Deadline Exceeded")) is TimeoutError
+    assert type(error_of(4, "Deadline Exceeded")) is errors.CallTimeoutError
     assert type(error_of(14, "the server is shutting down")) is UnavailableError
     rejected = error_of(9, "etcdserver: not capable")
     assert type(rejected) is RpcError and rejected.code == 9 and str(rejected) == "etcdserver: not capable"
@@ -106,7 +106,9 @@ def test_error_of_a_cancelled_watch():
         (errors.RequestTimeoutError(), True, False),
         (UnavailableError("x", code=14), True, False),
         (errors.NoLeaderError(), True, True),
-        (errors.ProposalDroppedError(), False, True),
+        (errors.ProposalDroppedError(), True, True),
+        (errors.TooManyRequestsError(), False, False),
+        (errors.CallTimeoutError(may_be_applied=False), False, False),
         (errors.CompactedError(), False, False),
         (RpcError("x", code=13), False, False),
         (ClientClosedError(), False, False),

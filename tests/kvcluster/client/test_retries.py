@@ -65,7 +65,7 @@ def build_error(reply: Reply) -> Exception:
         Reply.TIMED_OUT: errors.RequestTimeoutError,
         Reply.LEADER_CHANGED: errors.LeaderChangedError,
         Reply.STOPPED: errors.StoppedError,
-        Reply.SILENT: TimeoutError,
+        Reply.SILENT: errors.CallTimeoutError,
     }[reply]()
 
 

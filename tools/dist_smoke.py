@@ -89,7 +89,7 @@ SCRIPTS = {
         retry etcdctl --endpoints 127.0.0.1:$PORT_1 put greeting hello
     """,
     "load tests": """
-        kvcluster up --members 1 --base-port 0
+        kvcluster up --members 1 --base-port 0 --in-memory
         eval "$(kvcluster env)"
         curl -fsS $ETCDCTL_ENDPOINTS/metrics | grep etcd_server_has_leader
         curl -fsS $ETCDCTL_ENDPOINTS/v3/kv/put -d '{"key": "YQ=="}'
@@ -105,7 +105,7 @@ SCRIPTS = {
         kvcluster down
     """,
     "sweeps": """
-        kvcluster up --members 1 --base-port 0
+        kvcluster up --members 1 --base-port 0 --in-memory
         eval "$(kvcluster env)"
         one_step kvcluster bench sweep put
         one_step kvcluster bench sweep range --key-space-size 10

@@ -1,11 +1,12 @@
 """The Kubernetes version of a data directory.
 
 An older version would hide the resources that it lacks, and drop the fields that it lacks whenever it writes an object.
-So a data directory records its version, which can only increase.
+So a data directory records its version, which can only increase. That record also proves that the directory is a cluster's.
 """
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 from apiserver.features import DEFAULT_VERSION, RELEASES, KubernetesVersion
@@ -14,6 +15,7 @@ from kvcluster.support.files.own_dir import read_own_file
 from kvcluster.support.files.private_files import write_private_file
 
 VERSION_FILE = "kubernetes-version"
+NODES_DIR, CERT_DIR = "nodes", "pki"
 
 
 def choose_version(data_dir: Path, requested: KubernetesVersion | None) -> KubernetesVersion:
@@ -37,6 +39,20 @@ def choose_version(data_dir: Path, requested: KubernetesVersion | None) -> Kuber
             "leave out --kubernetes-version, or choose a different directory"
         )
     return requested or recorded
+
+
+def check_first_use(data_dir: Path, *, has_cert_dir: bool) -> None:
+    """Raises ConfigError if no API server has used the directory, and it has an entry that the cluster would take for its own."""
+    if (data_dir / VERSION_FILE).exists():  # it is written before the nodes start
+        return
+    # The CA is written after the store's list of members, so a cluster that was killed at its first start may have it.
+    may_have_ca = has_cert_dir or (data_dir / "members.json").exists()
+    for name in (NODES_DIR,) if may_have_ca else (NODES_DIR, CERT_DIR):
+        if os.path.lexists(data_dir / name):
+            advice = "move it, or choose another directory" + (
+                ", or name it with --cert-dir" if name == CERT_DIR else ""
+            )
+            raise ConfigError(f"{data_dir / name} exists and belongs to no cluster; {advice}")
 
 
 def record_version(data_dir: Path, version: KubernetesVersion) -> None:

@@ -26,7 +26,7 @@ from pathlib import Path
 
 from apiserver.client import Client, HttpTransport, ServerUnreachableError, load_kubeconfig
 from apiserver.cluster.control import COMPONENTS, Control, apply_verb, forward_request, serve_control
-from apiserver.cluster.data_version import record_version
+from apiserver.cluster.data_version import CERT_DIR, NODES_DIR, record_version
 from apiserver.cluster.runtimes import add_implied_controllers, check_cloud, check_runtime, parse_extra_mounts
 from apiserver.cluster.store_access import HOST, StoreAccess
 from apiserver.cluster.triggers import ROLE_AGGREGATION
@@ -183,7 +183,7 @@ class SupervisedCluster:
         access = server.access
         if (data_dir or access.tls) and not access.cert_dir:
             # The controllers need the CA as files, so that they sign with the same CA as the API server.
-            access = access._replace(cert_dir=str((data_dir or Path(self._directory.name)) / "pki"))
+            access = access._replace(cert_dir=str((data_dir or Path(self._directory.name)) / CERT_DIR))
         self._server = server._replace(access=access)
         if server.feature_gates or server.runtime_config:
             from apiserver.server.assembly.server import build_catalog  # noqa: PLC0415 - the server is slow to load
@@ -259,7 +259,7 @@ class SupervisedCluster:
                 if self._server.access.is_exposed:
                     nodes.append("--insecure")
                 if self._data_dir:
-                    nodes.append(f"--storage={self._data_dir / 'nodes'}")
+                    nodes.append(f"--storage={self._data_dir / NODES_DIR}")
                 if not self._assume_success:
                     nodes.append("--no-assume-success")
                 self._supervise("nodes", *nodes, f"--control-socket={self._socket('nodes')}")

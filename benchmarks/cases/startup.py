@@ -48,7 +48,7 @@ def measure_up_cpu_s(packages: Path) -> float:
     with memory_dir() as state_dir:
         command, flag = [*python_with(packages), "-m", "kvcluster"], f"--state-dir={state_dir}"
         before_s = exited_children_cpu_s()
-        subprocess.run([*command, "up", "--base-port=0", flag], check=True, stdout=subprocess.DEVNULL)
+        subprocess.run([*command, "up", "--base-port=0", "--in-memory", flag], check=True, stdout=subprocess.DEVNULL)
         try:
             members = json.loads((state_dir / "cluster.json").read_text())["members"]
             return exited_children_cpu_s() - before_s + cpu_s(member["pid"] for member in members)

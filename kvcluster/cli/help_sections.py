@@ -13,7 +13,7 @@ COMMANDS = {
 }
 
 UP = {
-    "Common options": "members base-port host data-dir faults from-snapshot state-dir json timeout help",
+    "Common options": "members base-port host data-dir in-memory faults from-snapshot bump-revision state-dir json timeout help",
     "Access": "insecure user password",
 }
 

@@ -7,6 +7,7 @@ start_gate, transitions             hold clients at the start, and dismiss the w
 driver                              runs the member, once per event loop iteration
 event_log, peer_monitor             log elections, membership changes and lost peers
 data_dir, disk_writer, restoring    the WAL on disk; restores a snapshot into a data directory
+own_files                           tells our files in a data directory from the user's, and finds an unfinished restore
 snapshot_file                       checks and reads the file of `snapshot save`
 compactor                           auto-compaction
 listener, connections               the client port, and its gRPC connections
@@ -27,5 +28,12 @@ lazy from kvcluster.server.data_dir import check_data_format, find_peer_url
 lazy from kvcluster.server.driver import Driver
 lazy from kvcluster.server.listener import ClientListener
 lazy from kvcluster.server.member_server import MemberServer
-lazy from kvcluster.server.restoring import extract_database, open_database, restore_snapshot
+lazy from kvcluster.server.own_files import check_restore_finished
+lazy from kvcluster.server.restoring import (
+    NotEmptyError,
+    extract_database,
+    marking_restore,
+    open_database,
+    restore_snapshot,
+)
 lazy from kvcluster.server.server import Server

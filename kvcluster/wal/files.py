@@ -20,7 +20,7 @@ if sys.platform == "darwin":
     import fcntl
 
 LOCK_FILE = "lock"
-_UNFINISHED = ".unfinished"
+UNFINISHED_SUFFIX = ".unfinished"
 _WRITE = os.O_WRONLY | getattr(os, "O_BINARY", 0)
 """The flags for opening a file to write. Without O_BINARY, Windows would translate newlines."""
 
@@ -136,27 +136,12 @@ class DirFiles:
             raise ConfigError(
                 f"{directory} is in use by another process; every member needs its own data directory"
             ) from None
-        for unfinished in directory.glob(f"*{_UNFINISHED}"):
-            unfinished.unlink()
 
     def close(self) -> None:
         """Closes the files, and unlocks the directory for other processes."""
         for name in list(self._open_files):
             self._close_file(name)
         self._unlock()
-
-    def rename(self, directory: Path) -> None:
-        """Renames the directory within its parent."""
-        _hide_from_pods(directory)
-        self._directory = self._directory.replace(directory)
-        self._sync_parent_dir(directory)
-
-    def move_to_parent(self, names: Iterable[str]) -> None:
-        """Moves files into the parent directory, durably and in this order."""
-        for name in names:
-            self._close_file(name)
-            (self._directory / name).replace(self._directory.parent / name)
-            self._sync_dir(self._directory.parent)
 
     def names(self) -> list[str]:
         return sorted(entry.name for entry in os.scandir(self._directory) if entry.is_file())
@@ -207,7 +192,7 @@ class DirFiles:
         """
         self._close_file(name)
         path = self._directory / name
-        unfinished = self._directory / f"{name}{_UNFINISHED}"
+        unfinished = self._directory / f"{name}{UNFINISHED_SUFFIX}"
         descriptor = open_without_link(unfinished, _WRITE | os.O_CREAT | os.O_TRUNC)
         try:
             unsynced_bytes = 0
@@ -263,14 +248,19 @@ class DirFiles:
             self._sync_dir(directory.parent)
 
     def _sync_dir(self, directory: Path | None = None) -> None:
-        """Fsyncs a directory, so that its entries are durable. The default is the WAL's directory."""
-        if not hasattr(os, "O_DIRECTORY"):  # Windows cannot open directories
-            return
-        descriptor = os.open(directory or self._directory, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            self._sync(descriptor)
-        finally:
-            os.close(descriptor)
+        """The default is the WAL's directory."""
+        sync_dir(directory or self._directory, self._sync)
+
+
+def sync_dir(directory: Path, sync: Callable[[int], None] | None = None) -> None:
+    """Fsyncs a directory, so that its entries are durable."""
+    if not hasattr(os, "O_DIRECTORY"):  # Windows cannot open directories
+        return
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        (sync or _sync)(descriptor)
+    finally:
+        os.close(descriptor)
 
 
 def _write_all(descriptor: int, data: bytes | memoryview) -> None:

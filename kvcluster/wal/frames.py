@@ -87,6 +87,11 @@ def _validate_frame(data: bytes, number: int, offset: int) -> tuple[str | None, 
     return ("", end) if _count_blank_sectors(body) > blank else ("the data does not match its checksum", 0)
 
 
+def begins_with_frame(sector: bytes, number: int) -> bool:
+    """Returns whether a file with this first sector was written as segment `number`."""
+    return _has_frame(sector, number, 0)
+
+
 def _has_frame(data: bytes, number: int, offset: int) -> bool:
     """Returns whether any frame begins at `offset` or later."""
     return any(_is_header(data, number, start) for start in range(offset, len(data) - SECTOR_BYTES + 1, SECTOR_BYTES))

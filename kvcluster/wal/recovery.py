@@ -11,19 +11,19 @@ from __future__ import annotations
 import re
 import zlib
 from collections.abc import Sequence
-from itertools import chain
+from itertools import chain, groupby
 
 from kvcluster.errors import ConfigError, CorruptLogError
 from kvcluster.raft import Entry, HardState, Snapshot
 from kvcluster.wal.backlog import Backlog, Extent
 from kvcluster.wal.files import Files
-from kvcluster.wal.frames import find_complete_size, split_frames
+from kvcluster.wal.frames import SECTOR_BYTES, begins_with_frame, find_complete_size, split_frames
 from kvcluster.wal.records import LogPosition, decode_segment_header, decode_terms
 from kvcluster.wal.snapshot_file import open_snapshot
 
 SYNCED = "synced"
 
-_SEGMENT_NAME = re.compile(r"(\d{8,})\.log")  # the directory may contain other logs and snapshots
+_SEGMENT_NAME = re.compile(r"([0-9]{8}|[1-9][0-9]{8,17})\.log")  # the directory may contain other logs and snapshots
 _SNAPSHOT_NAME = re.compile(r"([0-9a-f]{16})-([0-9a-f]{16})\.snapshot")
 _SYNCED_PATTERN = re.compile(rb"(\d{8,})\.log (\d{12})\n")
 
@@ -34,6 +34,20 @@ def segment_name(number: int) -> str:
 
 def snapshot_name(position: LogPosition) -> str:
     return f"{position.index:016x}-{position.term:016x}.snapshot"
+
+
+def is_segment_name(name: str) -> bool:
+    return _SEGMENT_NAME.fullmatch(name) is not None
+
+
+def is_snapshot_name(name: str) -> bool:
+    return _SNAPSHOT_NAME.fullmatch(name) is not None
+
+
+def parse_synced(content: bytes) -> tuple[int, int] | None:
+    """Reverses `encode_synced`. Returns None for any other content."""
+    match = _SYNCED_PATTERN.fullmatch(content)
+    return None if match is None else (int(match[1]), int(match[2]))
 
 
 def encode_synced(number: int, size_bytes: int) -> bytes:
@@ -83,6 +97,7 @@ class Recovery:
             raise CorruptLogError(SYNCED, "is missing")
         else:
             files.write(SYNCED, [encode_synced(0, 0)])
+        segments = self._select_own_segments(segments, synced[0] or 1)
         if synced[0] > max(segments, default=0):
             raise CorruptLogError(segment_name(synced[0]), "is missing")
         for number in segments:
@@ -103,10 +118,25 @@ class Recovery:
 
     def _read_synced(self) -> tuple[int, int]:
         """Returns the end of the synced log: the number of a segment, and its size."""
-        match = _SYNCED_PATTERN.fullmatch(self._files.read(SYNCED))
-        if match is None:
+        synced = parse_synced(self._files.read(SYNCED))
+        if synced is None:
             raise CorruptLogError(SYNCED, "is corrupt: it does not contain the position in the log")
-        return int(match[1]), int(match[2])
+        return synced
+
+    def _select_own_segments(self, numbers: Sequence[int], known: int) -> list[int]:
+        """Leaves out files that only have the name of a segment, such as a user's 20270105.log.
+
+        Consecutive numbers belong together. They are ours if they include the `known` one, or if one of them has our frames.
+        """
+        own = []
+        for _, pairs in groupby(enumerate(sorted(numbers)), key=lambda pair: pair[1] - pair[0]):
+            run = [number for _, number in pairs]
+            if known in run or any(map(self._has_frames, run)):
+                own += run
+        return own
+
+    def _has_frames(self, number: int) -> bool:
+        return begins_with_frame(self._files.read(segment_name(number), 0, SECTOR_BYTES), number)
 
     def _read_segment(self, number: int, synced: tuple[int, int], *, is_last: bool) -> None:
         name = segment_name(number)

@@ -54,7 +54,7 @@ RESERVE_BYTES = 1 << 20
 These requests are small, and it is four times the preallocation (files.py).
 """
 _NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
-_RESERVE = "reserve"
+RESERVE = "reserve"
 _DISK_ALARM = "disk-alarm"
 
 
@@ -117,7 +117,7 @@ class DiskStorage:
             self._record_synced()
         self.free_bytes = files.available_bytes()
         """The free space of the disk, as of the last `measure_space`."""
-        self.is_full = _RESERVE not in names and not self.try_reserve()
+        self.is_full = RESERVE not in names and not self.try_reserve()
         """Whether the disk was full, and `try_reserve` has not succeeded since."""
         self.saved_bytes = recovery.snapshot_bytes
         """The size of the newest snapshot on the disk."""
@@ -309,7 +309,7 @@ class DiskStorage:
     def try_reserve(self) -> bool:
         """Reserves `reserve_bytes` for when the disk is full. Returns False if there is too little space."""
         try:
-            self._files.write(_RESERVE, [bytes(self.reserve_bytes)])
+            self._files.write(RESERVE, [bytes(self.reserve_bytes)])
         except OSError:
             return False
         self.measure_space()
@@ -396,7 +396,7 @@ class DiskStorage:
 
     def _release_reserve(self) -> None:
         with suppress(FileNotFoundError):  # the log and a snapshot may run out of space at the same time
-            self._files.remove(_RESERVE)
+            self._files.remove(RESERVE)
         self.is_full = True
 
     def _record_synced(self) -> None:

@@ -293,9 +293,11 @@ def test_up_starts_the_recorded_store_with_its_data_and_its_flags(user: User):
     assert "partition: m0, m1 | m1, m2" in user.run("kvcluster status").stdout
 
     crash(user)
-    assert "in memory only" in user.succeed(f"kvcluster down && kvcluster up --members 1 --port 0 --timeout {WAIT_S}")
+    assert "in memory only" in user.succeed(
+        f"kvcluster down && kvcluster up --members 1 --port 0 --in-memory --timeout {WAIT_S}"
+    )
     crash(user)
-    assert "this cluster is new" in user.run(f"kvcluster up --members 1 --port 0 --timeout {WAIT_S}").stderr
+    assert "this cluster is new" in user.run(f"kvcluster up --members 1 --port 0 --in-memory --timeout {WAIT_S}").stderr
 
 
 def test_up_starts_all_members_after_an_up_that_was_killed_halfway(user: User):

@@ -17,8 +17,8 @@ class Storage(Enum):
 
     MEMORY = auto()
     DATA_DIR = auto()
-    RESTORED = auto()
-    """A copy of a snapshot in the state directory, which `down` deletes."""
+    STATE_DIR = auto()
+    """A directory in the state directory, which `down` deletes."""
     MISSING_DIR = auto()
     """The cluster has a data directory, but that was deleted, or its disk is not mounted."""
     UNKNOWN = auto()
@@ -51,8 +51,8 @@ class DataLocation(NamedTuple):
                 return "its data was in memory, and is lost"
             case Storage.DATA_DIR:
                 return f"its data is in {self.data_dir}"
-            case Storage.RESTORED:
-                return f"its data is in {self.data_dir}, a temporary copy of a snapshot"
+            case Storage.STATE_DIR:
+                return f"its data is in {self.data_dir}, which `down` deletes"
             case Storage.MISSING_DIR if self.is_running:
                 return f"its data is only in memory, because its data directory {self.data_dir} is missing"
             case Storage.MISSING_DIR:
@@ -65,8 +65,8 @@ class DataLocation(NamedTuple):
         match self.storage:
             case Storage.DATA_DIR:
                 return f"its data stays in {self.data_dir}"
-            case Storage.RESTORED:
-                return "its data was a temporary copy of a snapshot, so all changes since that snapshot are lost"
+            case Storage.STATE_DIR:
+                return "its data was in that directory, and is lost"
             case Storage.MISSING_DIR if self.is_running:
                 return f"its data is lost, because its data directory {self.data_dir} is missing"
             case Storage.UNKNOWN:

@@ -80,7 +80,7 @@ def test_up_succeeds_without_standard_streams(kvcluster: Command, environment: d
 
 @pytest.mark.integration
 def test_up_status_down(kvcluster: Command, tmp_path: Path):
-    up = kvcluster("up", "--base-port", "0")
+    up = kvcluster("up", "--base-port", "0", "--in-memory")
     assert up.code == 0, up.err
     try:
         urls = re.findall(r"export ETCDCTL_ENDPOINTS=(.*)", up.out)[0].split(",")
@@ -151,7 +151,7 @@ def test_run_and_env_drop_the_tls_settings_of_an_earlier_cluster(kvcluster: Comm
 @pytest.mark.integration
 def test_a_member_that_is_named_twice_is_killed_and_started_once(kvcluster: Command):
     try:
-        assert kvcluster("up", "--members", "1", "--base-port", "0").code == 0
+        assert kvcluster("up", "--members", "1", "--base-port", "0", "--in-memory").code == 0
         loss = "kvcluster: all data is lost, because all members exited, and their data was only in memory\n"
         assert kvcluster("kill", "m0", "m0", "leader") == Output(0, "killed m0\n", loss)
         empty = (

@@ -14,8 +14,8 @@ def up(request: pytest.FixtureRequest) -> str:
     return request.param
 
 
-async def start_and_stop(directory: StateDir, data_dir: Path | None) -> None:
-    async with directory.claim(data_dir):
+async def start_and_stop(directory: StateDir, data_dir: Path | None, *, owns_data: bool = False) -> None:
+    async with directory.claim(data_dir, owns_data=owns_data):
         pass
     await terminate_cluster(directory)
 
@@ -44,11 +44,11 @@ async def test_the_advice_names_the_data_directory_while_it_exists(tmp_path: Pat
     assert read_advice(directory) == f"start one with: {up} --state-dir state"
 
 
-@pytest.mark.parametrize("is_restored", [False, True])
-async def test_a_later_cluster_that_leaves_no_data_leaves_no_advice(tmp_path: Path, is_restored: bool):
+@pytest.mark.parametrize("is_on_disk", [False, True])
+async def test_a_later_cluster_that_leaves_no_data_leaves_no_advice(tmp_path: Path, is_on_disk: bool):
     directory = StateDir(tmp_path / "state")
     (tmp_path / "data").mkdir()
     await start_and_stop(directory, tmp_path / "data")
-    await start_and_stop(directory, directory.restored_dir if is_restored else None)
+    await start_and_stop(directory, directory.own_data_dir if is_on_disk else None, owns_data=is_on_disk)
     assert read_advice(directory) == "start one with: kvcluster up"
     assert not directory.path.exists()

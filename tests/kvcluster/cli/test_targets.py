@@ -96,7 +96,7 @@ def test_every_command_that_acts_on_a_running_store_takes_its_state_directory():
 
 
 async def test_the_only_copy_of_the_data_is_kept_saved_and_reported(shell: Shell):
-    (member,) = shell.up("--members 1")
+    (member,) = shell.up("--members 1 --in-memory")
     await put(member["url"])
     restart = shell.run("kvcluster restart m0")
     assert restart.code == 1 and "snapshot save backup.db && kvcluster down" in restart.err
@@ -157,7 +157,7 @@ def test_a_cluster_with_tls_is_reached_without_tls_flags(with_tls_cluster: tuple
 
 @pytest.mark.integration
 async def test_two_clusters_side_by_side(shell: Shell):
-    (first,) = shell.up("--members 1")
+    (first,) = shell.up("--members 1 --in-memory")
     (shell.home / "backup.db").write_text("an earlier backup")
     rejection = shell.run(UP).err
     assert f"{shell.default_dir}; its data is in memory" in rejection and "another --state-dir" in rejection
@@ -219,7 +219,7 @@ async def test_a_snapshot_does_not_come_from_a_partitioned_member(shell: Shell):
 
 @pytest.mark.integration
 async def test_the_advice_after_a_lost_quorum_keeps_the_data(shell: Shell):
-    members = shell.up("--members 3")
+    members = shell.up("--members 3 --in-memory")
     await put(members[2]["url"])
     assert shell.succeed("kvcluster pause m2 && kvcluster kill m0").err == "", "a paused member can return"
     (line,) = shell.succeed("kvcluster stop m1").err.splitlines()
@@ -234,12 +234,12 @@ async def test_the_advice_after_a_lost_quorum_keeps_the_data(shell: Shell):
     shell.succeed(f"{advice} --members 1 --base-port 0 --timeout {WAIT_S}")
     assert shell.succeed("kvcluster restart m0 && kvcluster kill m0 && kvcluster start m0").err == ""
     assert "1 keys" in shell.succeed("kvcluster snapshot save again.db").out
-    assert "all changes since that snapshot are lost" in shell.succeed("kvcluster down --json").err
+    assert "its data was in that directory, and is lost" in shell.succeed("kvcluster down --json").err
 
 
 @pytest.mark.integration
 async def test_a_learner_has_a_copy_of_the_data_but_no_vote(shell: Shell):
-    (member,) = shell.up("--members 1")
+    (member,) = shell.up("--members 1 --in-memory")
     await put(member["url"])
     shell.succeed("kvcluster add --learner")
     assert shell.succeed("kvcluster kill m1 && kvcluster start m1").err == ""
@@ -294,7 +294,7 @@ async def test_members_are_found_after_their_state_directory_was_deleted(shell: 
 @linux_only
 @pytest.mark.integration
 def test_a_state_directory_that_was_moved_keeps_its_members(shell: Shell):
-    (member,) = shell.up("--members 1", "old")
+    (member,) = shell.up("--members 1 --in-memory", "old")
     (shell.home / "old").rename(shell.home / "new")
     try:
         assert shell.run("kvcluster down --state-dir old").code == 1

@@ -312,12 +312,12 @@ async def test_no_process_or_file_is_left_after_the_end(tmp_path: Path):
         await terminate_cluster(StateDir(directory))
 
 
-@pytest.mark.parametrize("name", ["cluster.json", "links.json", "restored/notes.txt"])
+@pytest.mark.parametrize("name", ["cluster.json", "links.json", "member-data/notes.txt"])
 async def test_a_state_directory_with_files_of_the_user_is_rejected(tmp_path: Path, name: str):
     (tmp_path / name).parent.mkdir(exist_ok=True)
     (tmp_path / name).write_text('{"mine": true}')
     with pytest.raises(ClusterError, match=name.partition("/")[0]):
-        await ProcessCluster(members=1, base_port=0, state_dir=tmp_path).start()
+        await ProcessCluster(members=1, base_port=0, state_dir=tmp_path, on_disk=True).start()
     assert (tmp_path / name).read_text() == '{"mine": true}'
 
 
@@ -485,11 +485,12 @@ async def test_unrelated_files_stay_in_a_state_directory(tmp_path: Path):
         "notes.log",
         "package.json.new",
         "m0.kvcluster-lock",
+        "proxy.kvcluster-lock",
         "uv.lock",
     ):
         (tmp_path / name).touch()
     directory.clear()
-    assert sorted(os.listdir(tmp_path)) == ["notes.log", "package.json.new", "uv.lock"]
+    assert sorted(os.listdir(tmp_path)) == ["m12.log", "notes.log", "package.json.new", "uv.lock"]
 
 
 @pytest.mark.integration

@@ -14,6 +14,7 @@ import pytest
 from kvcluster import AsyncCluster, ProcessCluster, connect
 from kvcluster.cluster import ClusterError
 from kvcluster.config import ServerConfig
+from kvcluster.errors import ConfigError
 from kvcluster.server import extract_database, restore_snapshot
 from kvcluster.support.files.own_dir import UnsafePathError, make_data_dir
 from tests.helpers.waiting import WAIT_S
@@ -95,7 +96,7 @@ async def test_a_restore_removes_no_files_through_a_link(public_dir: Path, tmp_p
     (letter := tmp_path / "letter").write_text("precious")
     volume = make_volume(public_dir)
     (volume / ".restoring").symlink_to(tmp_path)
-    with pytest.raises(UnsafePathError, match="is a symlink"):
+    with pytest.raises(ConfigError, match="is not empty"):
         restore_snapshot(ServerConfig(data_dir=str(volume)), await make_database())
     assert letter.exists()
 

@@ -320,7 +320,6 @@ def test_a_directory_is_locked_and_keeps_log_and_snapshot(tmp_path: Path) -> Non
     with pytest.raises(ConfigError, match="in use by another process"):
         DirFiles(tmp_path / "data")
     files.close()
-    (tmp_path / "data" / "x.snapshot.unfinished").write_bytes(b"left by a crash")
     files = DirFiles(tmp_path / "data")
     storage = open_log(files)
     assert data_of(storage) == [b"kept"] and files.names() == ["00000001.log", "lock", "reserve", "synced"]

@@ -42,6 +42,7 @@ lazy from apiserver.testing.objects import ObjectCommands
 lazy from apiserver.testing.operator.handles import AsyncOperator, Operator
 lazy from apiserver.testing.pod_handles import AsyncPods, AsyncRule, Pods, Rule
 lazy from apiserver.testing.processes.errors import OperatorStartError
+lazy from apiserver.testing.processes.obstacles import find_run_obstacle
 lazy from apiserver.testing.webhooks import WebhookEndpoint
 lazy from kvcluster.harness.faults.handles import AsyncFault, Fault
 lazy from kvcluster.support.concurrency.failed_checks import InvalidResultError, TaskFailedError
@@ -107,6 +108,7 @@ __all__ = [
     "add_bare_image",
     "assert_sustained",
     "build_image",
+    "find_run_obstacle",
     "run_client_load",
     "sweep_client_load",
 ]

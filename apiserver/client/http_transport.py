@@ -10,18 +10,21 @@ import logging
 import math
 import os
 import ssl
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from http import HTTPStatus
 from typing import Any, NamedTuple
 from urllib.parse import urlencode, urlsplit
 
 import aiohttp
 
+from apiserver.client.responses import build_status_error, decode_body
 from apiserver.client.silence import SilenceDetector
 from apiserver.client.transport import LineStream, Pairs, TransportResponse
 from apiserver.errors import ServerUnreachableError
 from apiserver.objects.meta import split_lines
 from apiserver.protocols.proxy_variables import choose_proxy
+from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.http_writes import IdleCheckingConnector, send_writes_once
 from kvcluster.support.kubeconfig import Kubeconfig, KubeconfigError
 from kvcluster.support.kubeconfig.renewal import RenewedCredentials
@@ -194,6 +197,32 @@ class HttpTransport:
         # The timeout starts only now, because the request may have waited in a queue of the server.
         return _HttpStream(response, self._silence, self._silence.tick_after(timeout_s))
 
+    @checked
+    async def open_websocket(
+        self, path: str, protocols: Sequence[str], *, query: Pairs = (), headers: Pairs = ()
+    ) -> aiohttp.ClientWebSocketResponse:
+        """Opens a WebSocket with one of these subprotocols, such as that of an exec. `close` closes it too.
+
+        Raises:
+            ServerUnreachableError: The connection failed, or `request_timeout_s` passed.
+            StatusError: The server has rejected the request.
+        """
+        with self._handling_failure("GET", path):
+            used = await self._credentials.get()
+            async with asyncio.timeout(self._request_timeout.total):
+                return await self._ensure_session().ws_connect(
+                    self._build_url(path, query),
+                    protocols=protocols,
+                    headers=_add_credentials(headers, used),
+                    ssl=used.ssl_context or True,
+                    proxy=self._http_proxy_url,
+                    max_msg_size=0,
+                )
+
+    @property
+    def _http_proxy_url(self) -> str | None:
+        return self._proxy_url if self._proxy_url.lower().startswith("http") else None
+
     async def close(self) -> None:
         """Closes all connections, including those of open streams."""
         if self._session is not None:
@@ -215,21 +244,18 @@ class HttpTransport:
     ) -> aiohttp.ClientResponse:
         """Returns when the headers of the response have arrived, which is due within `due_s`."""
         used = await self._credentials.get()
-        # The headers of the request replace those of the kubeconfig, which may have a name several times.
-        own = {name.lower() for name, _ in headers}
-        added = (*used.headers, ("Authorization", f"Bearer {used.token}")) if used.token else used.headers
         async with self._silence.waiting(self._silence.tick_after(due_s)):
             response = await self._ensure_session().request(
                 method,
                 url,
-                headers=[*dict(headers).items(), *(pair for pair in added if pair[0].lower() not in own)],
+                headers=_add_credentials(headers, used),
                 data=body or None,
                 ssl=used.ssl_context or True,
-                proxy=self._proxy_url if self._proxy_url.lower().startswith("http") else None,
+                proxy=self._http_proxy_url,
                 timeout=timeout,
                 allow_redirects=False,
             )
-        if "authorization" in own:
+        if any(name.lower() == "authorization" for name, _ in headers):
             return response
         try:
             should_retry = await self._credentials.should_retry(used, response.status)
@@ -280,12 +306,30 @@ class HttpTransport:
                 headers=self._headers,
                 auto_decompress=True,
                 trust_env=False,
-                middlewares=(send_writes_once,),
+                middlewares=(_raise_rejected_upgrade, send_writes_once),
             )
         return self._session
 
     def _build_url(self, path: str, query: Pairs) -> str:
         return f"{self._base}{path}?{urlencode(query)}" if query else f"{self._base}{path}"
+
+
+def _add_credentials(headers: Pairs, credentials: Kubeconfig) -> list[tuple[str, str]]:
+    """The headers of the request replace those of the kubeconfig, which may have a name several times."""
+    own = {name.lower() for name, _ in headers}
+    added = [*credentials.headers, *([("Authorization", f"Bearer {credentials.token}")] if credentials.token else [])]
+    return [*dict(headers).items(), *(pair for pair in added if pair[0].lower() not in own)]
+
+
+async def _raise_rejected_upgrade(
+    request: aiohttp.ClientRequest, send: aiohttp.ClientHandlerType
+) -> aiohttp.ClientResponse:
+    """A middleware. `ws_connect` of aiohttp 3.14 discards the body of a rejection, which has the reason."""
+    response = await send(request)
+    if "Sec-WebSocket-Key" in request.headers and response.status != HTTPStatus.SWITCHING_PROTOCOLS:
+        body = await response.read()
+        raise build_status_error(response.status, decode_body(body), body)
+    return response
 
 
 class _HttpStream:

@@ -58,6 +58,9 @@ class RealNodes(Protocol):
         Call it when the node is registered. Raises ValueError if the nodes have no network of their own.
         """
 
+    def list_nodes(self) -> dict[str, bool]:
+        """Returns for each node whether it runs. One that `kill` has stopped does not."""
+
     async def kill(self, name: str) -> None:
         """Kills a node's kubelet and pods at once, like a power failure. Raises ValueError if it is not running."""
 

@@ -49,10 +49,19 @@ def find_crash(container: api.ContainerStatus) -> Crash | None:
 
 
 def list_crashes(pod: api.Pod) -> list[Crash]:
-    """Returns the crashes of a pod's containers that are not ready, those of init containers first."""
+    """Returns the crashes of a pod's containers that are not ready, those of init containers first.
+
+    Those of sidecars come last, because the kubelet stops a sidecar when another container has failed.
+    """
     status = pod.get("status") or {}
     containers = status.get("initContainerStatuses", []) + status.get("containerStatuses", [])
+    containers.sort(key=lambda container: is_sidecar(pod, container["name"]))
     return [crash for container in containers if not container.get("ready") and (crash := find_crash(container))]
+
+
+def is_sidecar(pod: api.Pod, name: str) -> bool:
+    init_containers = (pod.get("spec") or {}).get("initContainers") or ()
+    return any(each["name"] == name and each.get("restartPolicy") == "Always" for each in init_containers)
 
 
 def is_simulated(status: api.ContainerStatus | api.ContainerStateTerminated) -> bool:

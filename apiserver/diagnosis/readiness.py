@@ -183,7 +183,10 @@ def explain_pod(pod: api.Pod, warnings: dict[str, str]) -> tuple[str, Crash | No
     is_backing_off = "BackOff" in warnings  # otherwise a previous crash may be long past
     crash = next((crash for crash in list_crashes(pod) if is_backing_off or not crash.is_previous), None)
     if status.get("phase") == "Failed":
-        return (str(status["message"]), None) if status.get("message") else (str(crash or last), crash)
+        if status.get("message"):
+            return str(status["message"]), None
+        has_several = len(pod["spec"].get("containers") or ()) + len(pod["spec"].get("initContainers") or ()) > 1
+        return f'{crash} in container "{crash.container}"' if crash and has_several else str(crash or last), crash
     if crash:
         return "; ".join(filter(None, (str(crash), _find_fatal_probe_failure(warnings)))), crash
     if not last and (name := _find_running_init_container(pod)):

@@ -9,5 +9,6 @@ prober         the HTTP, TCP and gRPC requests of probes and hooks
 stand_ins      real processes in the place of simulated containers
 network_view   the cached objects that decide where a connection goes
 cluster_dns    the cluster's DNS server
+stdio          the pipes and terminals of real processes
 streaming      the kubelet's exec, attach and port-forward endpoints
 """

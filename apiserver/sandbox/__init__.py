@@ -2,6 +2,11 @@
 
 host_pod       starts one pod that has the host's file system, and connects to it
 host_pod_init  the code that runs inside that pod's namespaces
+host_pod_exec  runs the command of an exec inside that pod
+pod_link       creates the network that the containers of such a pod share
+pod_link_init  the code that runs inside that network's namespaces
+remedies       what to change on a host that forbids user namespaces
+terminal       gives a process a terminal
 host_token     keeps a user's program away from the token of the CI pod that it runs in
 home_dir       the entries of the user's home directory that pods must not see
 hidden_dir     runs a command for which one directory is empty

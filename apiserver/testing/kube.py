@@ -12,10 +12,12 @@ with the same name. The blocking methods have the full docstrings, and the other
 from __future__ import annotations
 
 import builtins
+import os
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Sequence
-from contextlib import AbstractContextManager
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
+from subprocess import CompletedProcess
 from typing import Any, Self, overload
 
 from apiserver.client import Client, Manifests, Object, PatchType
@@ -449,6 +451,81 @@ class KubeCluster(ABC):
         return self._caller.call(
             self.aio.logs, reference, container=container, previous=previous, namespace=namespace, since=since
         )
+
+    @checked
+    def exec(
+        self,
+        reference: str,
+        command: Sequence[str | os.PathLike[str]],
+        *,
+        container: str = "",
+        namespace: str = "default",
+        input: str | None = None,
+        timeout_s: float = WAIT_S,
+    ) -> CompletedProcess[str]:
+        """Runs a command in a container, like `kubectl exec`, and waits for its exit.
+
+        In a container of the pod rule `run`, the command has the variables, the volumes and the network of that container.
+        In any other simulated container, `kube.pods(…).on_exec` or the simulated shell answers.
+
+        Args:
+            reference: A pod, as "pod/web-0" or "web-0". A workload or a Service stands for its newest ready pod.
+            command: The executable and its arguments. No shell interprets them.
+            container: The container's name. The default is the pod's default container, or else its first one.
+            namespace: The object's namespace.
+            input: The text for the command's stdin. By default, it has none.
+            timeout_s: The timeout, in seconds of real time.
+
+        Returns:
+            The exit code, and both outputs as text. An exit code other than 0 raises nothing; `check_returncode()` does.
+
+        Raises:
+            LookupError: The workload has no pods.
+            StatusError: The object does not exist, the container is not running, or the command cannot be started.
+            TimeoutError: The command has not exited. As with kubectl, it keeps running.
+            TypeError: `command` is not a list.
+        """
+        return self._caller.call(
+            self.aio.exec,
+            reference,
+            command,
+            container=container,
+            namespace=namespace,
+            input=input,
+            timeout_s=timeout_s,
+        )
+
+    @checked
+    def port_forward(self, reference: str, port: int, *, namespace: str = "default") -> AbstractContextManager[int]:
+        """Opens a local port that leads to a pod, like `kubectl port-forward`, during a `with` block.
+
+        A simulated pod has ports only if a real process runs in it, as with the pod rule `run`. As with kubectl, no
+        NetworkPolicy applies. If the pod refuses a connection, that connection is closed, and a warning is logged.
+
+        Args:
+            reference: A pod, as "pod/web-0" or "web-0". A workload or a Service stands for the pod that is its newest
+                ready one when a connection is opened.
+            port: The TCP port of the Service, or else of the pod.
+            namespace: The object's namespace.
+
+        Returns:
+            A context manager that yields the port on 127.0.0.1.
+
+        Raises:
+            LookupError: The workload has no pods, or the Service has no such port.
+            StatusError: The object does not exist, or the pod is not running or has no ports.
+        """
+        block = self.aio.port_forward(reference, port, namespace=namespace)
+
+        @contextmanager
+        def forwarding() -> Iterator[int]:
+            local_port = self._caller.call(block.__aenter__)
+            try:
+                yield local_port
+            finally:
+                self._caller.call(block.__aexit__, None, None, None)
+
+        return forwarding()
 
     @checked
     def events(self, reference: str = "", *, namespace: str | None = None) -> builtins.list[Object]:

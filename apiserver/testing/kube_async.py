@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import builtins
+import os
 from abc import ABC, abstractmethod
-from collections.abc import Sequence
-from contextlib import AbstractAsyncContextManager
+from collections.abc import AsyncIterator, Sequence
+from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
 from pathlib import Path
+from subprocess import CompletedProcess
 from typing import Any, Self, overload
 
 from apiserver.client import Client, Manifests, Object, PatchType
@@ -294,6 +296,55 @@ class AsyncKubeCluster(ABC):
         return await self._backend.objects.logs(
             reference, container=container, previous=previous, namespace=namespace, since=since
         )
+
+    @in_cluster_loop
+    @has_effect(Effect.READS)
+    @in_process_only
+    async def exec(
+        self,
+        reference: str,
+        command: Sequence[str | os.PathLike[str]],
+        *,
+        container: str = "",
+        namespace: str = "default",
+        input: str | None = None,
+        timeout_s: float = WAIT_S,
+    ) -> CompletedProcess[str]:
+        """Runs a command in a container, like `kubectl exec`, and waits for its exit. See `KubeCluster.exec`."""
+        from apiserver.testing.pod_streams.commands import execute  # noqa: PLC0415 - aiohttp is slow to load
+
+        return await execute(
+            self._backend,
+            reference,
+            command,
+            container=container,
+            namespace=namespace,
+            input=input,
+            timeout_s=timeout_s,
+        )
+
+    @checked
+    @has_effect(Effect.NONE)
+    @in_process_only
+    def port_forward(
+        self, reference: str, port: int, *, namespace: str = "default"
+    ) -> AbstractAsyncContextManager[int]:
+        """Opens a local port that leads to a pod, during an `async with` block. See `KubeCluster.port_forward`.
+
+        If the cluster runs in your own event loop, use an asynchronous client. A blocking one would stop the forwarding.
+        """
+        from apiserver.testing.pod_streams.port_forward import PortForward  # noqa: PLC0415 - aiohttp is slow to load
+
+        forward = PortForward(self._backend, reference, port, namespace)
+
+        @asynccontextmanager
+        async def forwarding() -> AsyncIterator[int]:
+            try:
+                yield await self._caller.call(forward.open)
+            finally:
+                await self._caller.call(forward.close)
+
+        return forwarding()
 
     @in_cluster_loop
     @has_effect(Effect.READS)

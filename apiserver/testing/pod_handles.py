@@ -192,12 +192,13 @@ class AsyncPods:
         command: Sequence[str | os.PathLike[str]],
         *,
         env: Mapping[str, str] | None = None,
+        cwd: str | os.PathLike[str] | None = None,
         timeout_s: float = 30.0,
         times: int | None = None,
         optional: bool = False,
     ) -> AsyncRule:
         """Runs a local command in the place of the containers, each time that one of them starts. See `Pods.run`."""
-        rule = self._pods.get().run(command, env=env, timeout_s=timeout_s, times=times, optional=optional)
+        rule = self._pods.get().run(command, env=env, cwd=cwd, timeout_s=timeout_s, times=times, optional=optional)
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
@@ -530,15 +531,16 @@ class Pods:
         command: Sequence[str | os.PathLike[str]],
         *,
         env: Mapping[str, str] | None = None,
+        cwd: str | os.PathLike[str] | None = None,
         timeout_s: float = 30.0,
         times: int | None = None,
         optional: bool = False,
     ) -> Rule:
         """Runs a local command in the place of the containers, each time that one of them starts.
 
-        Use it to test your own migration, cleanup or Helm hook as its Job. The process gets the container's variables and
-        volumes, and the rights of the pod's ServiceAccount. The cluster enforces RBAC from then on. The exit code, the output,
-        the termination message and the ports of the process are those of the container.
+        Use it to test your own programs from their manifests. The process gets the container's variables and volumes, the
+        pod's network, and the rights of the pod's ServiceAccount. The cluster enforces RBAC from then on. The exit code, the
+        output, the termination message and the ports of the process are those of the container.
 
         One rule starts at most 100 processes, plus its `times`. If a container needs another, the test fails with
         `SimulationError`.
@@ -547,6 +549,8 @@ class Pods:
             command: The executable and its arguments. The container's arguments replace an argument "{args}", or follow an
                 executable that has no arguments. `{kubeconfig}` becomes the path of a kubeconfig.
             env: Additional environment variables. `{kubeconfig}` works here too.
+            cwd: The working directory: a mount path of the container, or else a directory of the host. By default, it is the
+                container's `workingDir` if that is in a volume, and otherwise the directory of the test.
             timeout_s: How long a virtual clock waits for one process to exit, or for a server to be ready, in real seconds.
             times: The number of pods that take the rule. By default, all do. See `Pods`.
             optional: Whether to allow that no process starts. Otherwise that raises `UnusedFaultError`.
@@ -556,10 +560,13 @@ class Pods:
 
         Raises:
             OperatorStartError: There is no such executable. It is a ValueError.
-            RuntimeError: The host has no user namespaces.
+            RuntimeError: The host has no user namespaces. `find_run_obstacle` tells that beforehand.
             TypeError: `command` is not a list.
+            ValueError: `cwd` is a relative path that does not exist.
         """
-        rule = self._caller.call(self._pods.run, command, env=env, timeout_s=timeout_s, times=times, optional=optional)
+        rule = self._caller.call(
+            self._pods.run, command, env=env, cwd=cwd, timeout_s=timeout_s, times=times, optional=optional
+        )
         return Rule(self._caller, rule)
 
     @checked

@@ -4,27 +4,36 @@ from __future__ import annotations
 
 import math
 
-from apiserver.client import Client, Object, is_deleting
+from apiserver.client import Client, Object, is_deleting, is_ready
 from apiserver.objects.meta import format_time, label_selector_of
 from kvcluster.harness.gaps import LogGaps, build_gap_error
 from kvcluster.support.errors import IncompleteRecordError
 
 
-async def find_newest_pod(client: Client, workload: Object) -> Object:
+async def find_newest_pod(client: Client, workload: Object, *, must_run: bool = False) -> Object:
     """Returns the newest pod that a workload or a Service selects, preferably one that is not terminating.
+
+    With `must_run`, a pod that is ready, or else one that is running, comes before a newer one.
 
     Raises ValueError if the object has no selector, and LookupError if it has no pods.
     """
     metadata, selector = workload["metadata"], (workload.get("spec") or {}).get("selector")
     reference = f"{workload['kind'].lower()}/{metadata['name']}"
     if not selector or not isinstance(selector, dict):
-        raise ValueError(f"{reference} has no logs: it is not a pod, and selects no pods")
+        raise ValueError(
+            f"{reference} has no {'containers' if must_run else 'logs'}: it is not a pod, and selects no pods"
+        )
     if not selector.keys() & {"matchLabels", "matchExpressions"}:
         selector = {"matchLabels": selector}
     pods, _ = await client.list_all("pods", metadata.get("namespace"), label_selector=str(label_selector_of(selector)))
     if not pods:
         raise LookupError(f"{reference} has no pods")
-    return max(pods, key=lambda pod: (not is_deleting(pod), pod["metadata"]["creationTimestamp"]))
+
+    def rank(pod: Object) -> tuple[bool, bool, bool, str]:
+        is_running = must_run and pod["status"].get("phase") == "Running"
+        return not is_deleting(pod), is_running and is_ready(pod), is_running, pod["metadata"]["creationTimestamp"]
+
+    return max(pods, key=rank)
 
 
 async def read_log(client: Client, pod: Object, container: str, *, previous: bool, since: float | None) -> str:

@@ -93,21 +93,21 @@ class Callees:
 
 
 @contextmanager
-def changing_process(description: str) -> Iterator[None]:
+def changing_process(description: str, *, is_waiting: Callable[[], bool] = lambda: False) -> Iterator[None]:
     """Marks the block as the stop or the start of a process (process_changes.py). It holds the clock without a limit.
 
-    A timeout of `settle` shows the `description`.
+    A timeout of `settle` shows the `description`. `is_waiting` returns the present value of `Hold.is_waiting`.
     """
     loop = asyncio.get_running_loop()
     changes = records_of(loop).process_changes
     holds = find_holds(loop) or Holds()
     hold = Hold(description, until_real_s=math.inf, allows_steps=True)
     changes.begin(loop.time())
-    holds.process_changes.append(hold)
+    holds.process_changes.append((hold, is_waiting))
     try:
         yield
     finally:
-        holds.process_changes.remove(hold)
+        holds.process_changes.remove((hold, is_waiting))
         changes.end(loop.time())
 
 

@@ -50,12 +50,12 @@ class Holds:
 
     Attributes:
         awaited_steps: The number of requests that cannot be served before a brief step ends.
-        process_changes: The holds of the processes that stop or start. Their owners limit them.
+        process_changes: The holds of the processes that stop or start, each with its `is_waiting`. Their owners limit them.
     """
 
     def __init__(self) -> None:
         self.awaited_steps = 0
-        self.process_changes: list[Hold] = []
+        self.process_changes: list[tuple[Hold, Callable[[], bool]]] = []
         self._running: dict[Call, None] = {}
         """The calls that are neither suspended nor over."""
         self._outside_calls = 0
@@ -106,13 +106,14 @@ class Holds:
 
     def list_running(self, now_s: float) -> list[Hold]:
         """Ends the holds that have used up their time, and describes the calls that are still running."""
+        processes = [hold._replace(is_waiting=is_waiting()) for hold, is_waiting in self.process_changes]
         if not self._running:
-            return list(self.process_changes)
+            return processes
         limits_s = {call: call.resumed_s + MAX_HOLD_S - call.used_s for call in self._running}
         for call, limit_s in limits_s.items():
             if limit_s <= now_s:
                 self.end(call, now_s, is_in_time=False)
-        return self.process_changes + [
+        return processes + [
             Hold(
                 call.callee,
                 until_real_s=limits_s[call],

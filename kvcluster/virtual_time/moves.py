@@ -25,6 +25,8 @@ to a little less than a second.
 """
 NEAR_S = 1.0
 """With "auto", a jump up to this length does not wait for quiet sockets. Otherwise each tick of a controller would."""
+PACE_S = 0.05
+"""The longest move of a manual clock that follows real time for a waiting process. It is at most this far ahead of real time."""
 STALL_LIMIT_FACTOR = 10
 """An `advance` that makes progress, but gains less than a second, ends after this many times its `stall_timeout_s`.
 
@@ -43,6 +45,7 @@ class Hold(NamedTuple):
         is_slow: Whether the callee's last call timed out or used up its time.
         is_poll: Whether it is a reconcile that only polls (apiserver/controllers/requeues.py).
         allows_steps: Whether brief steps go on meanwhile, as they do while a process stops or starts (process_changes.py).
+        is_waiting: Whether it is a process that is idle after a failed connection. Its server may need the clock to start.
     """
 
     callee: str
@@ -51,6 +54,7 @@ class Hold(NamedTuple):
     is_slow: bool = False
     is_poll: bool = False
     allows_steps: bool = False
+    is_waiting: bool = False
 
     def find_end_real_s(self) -> float:
         """Returns until when the call holds the clock."""
@@ -87,6 +91,7 @@ class Situation:
         routine_s: When the first routine timer is due.
         target_s: Where the running `advance` ends, or None if there is none.
         reached_s: Where the last `advance` or brief step was to end. The clock may be ROUNDING_S beyond it.
+        moved_real_s: When the clock last skipped.
         is_parked: Whether an `advance` has ended, and nothing has asked for the pending brief steps since (parking.py).
         is_settling: Whether a `settle` is running that gives clients their time to react.
         is_step_awaited: Whether a request cannot be served before a brief step ends. The request may come from a callee.
@@ -106,6 +111,7 @@ class Situation:
     routine_s: float = inf
     target_s: float | None = None
     reached_s: float = -inf
+    moved_real_s: float = -inf
     is_parked: bool = False
     is_settling: bool = False
     is_step_awaited: bool = False
@@ -184,7 +190,9 @@ def choose_move(situation: Situation) -> Move:
     if holders := list_holders(situation):
         if is_brief and (situation.is_step_awaited or all(hold.allows_steps for hold in holders)):
             return Skip(goal_s, is_brief=True)
-        return Wait(Cause.CALLS, min(hold.find_end_real_s() for hold in holders))
+        is_wanted = situation.target_s is not None or (situation.mode == "manual" and goal_s < inf)
+        if not is_wanted or not all(hold.is_waiting for hold in holders):
+            return Wait(Cause.CALLS, min(hold.find_end_real_s() for hold in holders))
 
     # Promise 2: what is due runs before the clock moves on, and before an `advance` returns.
     due_s = min(situation.brief_s, situation.deadline_s, situation.routine_s)
@@ -215,7 +223,18 @@ def choose_move(situation: Situation) -> Move:
         return Wait(Cause.SOCKETS)
     if situation.real_s < situation.reaction_real_s:
         return Wait(Cause.REACTIONS, situation.reaction_real_s)
-    return Skip(goal_s)
+    return _follow_real_time(situation, goal_s) if holders else Skip(goal_s)
+
+
+def _follow_real_time(situation: Situation, goal_s: float) -> Move:
+    """Promise 5: beside a process that waits for a server, the clock moves, but it does not outrun that process's retries."""
+    remaining_s = goal_s - situation.now_s
+    if situation.mode != "manual":  # the clock passes by itself
+        return Wait(Cause.CALLS, situation.real_s + remaining_s)
+    due_real_s = situation.moved_real_s + min(remaining_s, PACE_S)
+    if situation.real_s < due_real_s:
+        return Wait(Cause.CALLS, due_real_s)
+    return Skip(min(goal_s, situation.now_s + PACE_S))
 
 
 def classify_rest(situation: Situation, move: Move) -> Rest:

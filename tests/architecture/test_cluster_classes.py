@@ -49,6 +49,7 @@ VALUES: dict[str, Any] = {
 }  # fmt: skip
 """A value for each required parameter of the methods that the walk calls."""
 OPTIONS: dict[str, dict[str, Any]] = {
+    "port_forward": {"reference": "pod/web", "port": 80},
     "add_node": {"name": "spare"}, "device": {"name": "gpu-0"}, "fence": {"user": "alice"}, "node": {"name": "node-0"},
     "use": {"cpu": "1"},
 }  # fmt: skip

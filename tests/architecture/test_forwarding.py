@@ -33,6 +33,7 @@ from apiserver.testing.local_backend.snapshots import ClusterSnapshots
 from apiserver.testing.objects import ObjectCommands
 from apiserver.testing.operator import runner, supervisor
 from apiserver.testing.operator.runner import OperatorRunner
+from apiserver.testing.pod_streams import commands, port_forward
 from apiserver.testing.real.cluster import AsyncRealCluster, RealCluster
 from kvcluster.cluster.in_process.faults import LocalFaults
 from kvcluster.cluster.in_process.request_faults import RequestFaults
@@ -65,6 +66,8 @@ TARGETS = {
     "KubeCluster.env": ["open_account"],
     "AsyncKubeCluster.client": ["Client"],
     "AsyncKubeCluster.env": ["open_account"],
+    "AsyncKubeCluster.exec": ["execute"],
+    "AsyncKubeCluster.port_forward": ["PortForward"],
     "AsyncKubeCluster.kubeconfig": ["build_kubeconfig"],
     "AsyncLocalCluster.end_faults": ["clear"],
     "AsyncLocalCluster.outage": ["begin_outage"],
@@ -205,7 +208,8 @@ def build_asynchronous(cls: type, recorder: Recorder) -> Any:
 def recorder(monkeypatch: pytest.MonkeyPatch) -> Recorder:
     """Also replaces the functions and classes that a method calls without going through its backend."""
     recorder = Recorder()
-    for module, name in ((kube_async, "Client"), (runner, "OperatorRunner"), (supervisor, "build_command")):
+    called = [(kube_async, "Client"), (runner, "OperatorRunner"), (supervisor, "build_command")]
+    for module, name in (*called, (commands, "execute"), (port_forward, "PortForward")):
         monkeypatch.setattr(module, name, recorder.function(name, getattr(module, name)))
     monkeypatch.setattr(local, "load_hook", lambda name: recorder.function(name, apiserver.LocalCluster.explore))
     monkeypatch.setattr(kube, "EnvBlock", lambda environment, account: None)

@@ -49,7 +49,8 @@ def test_long_running_processes_are_children_daemons_or_workers():
 
 
 def test_only_a_parent_or_the_check_of_the_identity_sends_signals():
-    assert find(r"os\.kill(pg)?\(", outside=(PROCESS, "apiserver/real_nodes/runtimes/isolation/")) == []
+    parents = (PROCESS, "apiserver/real_nodes/runtimes/isolation/", "apiserver/sandbox/host_pod_exec.py")
+    assert find(r"os\.kill(pg)?\(", outside=parents) == []
 
 
 def test_one_module_identifies_and_measures_processes():

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from apiserver.errors import ORDINARY_ERRORS
 from kvcluster.support.concurrency.tasks import finish_all
+
+if TYPE_CHECKING:
+    from apiserver.testing.pod_network.attempts import Attempts
 
 
 class AttachedReplica(Protocol):
@@ -56,12 +59,16 @@ class Operators:
         attached: The operators that have run since the start or the last restore.
         replicas: The blocks that follow the pods of a Deployment now. Those of one Deployment share the calls of its Services.
         probed_deployments: The Deployments, as "NAMESPACE/NAME", of which a process has accepted the connection of a probe.
+        network: The `PodNetwork` between their processes, while any of them uses it.
+        attempts: The failed connections in that network since the start or the last restore; None if there was no network.
     """
 
     def __init__(self) -> None:
         self.attached: list[AttachedOperator] = []
         self.replicas: list[AttachedReplica] = []
         self.probed_deployments: set[str] = set()
+        self.network: object = None
+        self.attempts: Attempts | None = None
         self._unreported_exit: AssertionError | None = None
 
     def attach(self, operator: AttachedOperator) -> None:
@@ -103,4 +110,5 @@ class Operators:
             await operator.check_exit(is_once=True)
         await self.close()
         self.probed_deployments.clear()
+        self.attempts = None
         self.attached[:] = [operator for operator in self.attached if operator.is_running]

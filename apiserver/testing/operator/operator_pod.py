@@ -4,7 +4,7 @@
 variables, flags    the container's                  the container's                none
 volumes             at their mount paths             elsewhere; flags lead there    a certificate in TMPDIR
 credentials         in-cluster                       KUBECONFIG                     KUBECONFIG
-network             its own                          the host's                     the host's
+network             its pod's                        the host's                     the host's
 Services lead to    their target ports               their target ports             port 9443
 """
 
@@ -40,6 +40,7 @@ from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
     from apiserver.testing.local_backend import LocalBackend
+    from apiserver.testing.pod_network.network import PodNetwork
 
 WEBHOOK_POLL_S = 0.05
 WEBHOOK_BACKOFF = 1.05
@@ -102,6 +103,7 @@ class OperatorPod(ProcessPod):
         log: The file to which the output of all processes is appended.
         pod: The pod whose place they take. By default, it is the Deployment's newest pod at the first `start`.
         route: Connects the calls of the pod's Services. By default, they lead to this pod's process.
+        network: The network that the pod joins, or None.
 
     Attributes:
         webhook_problem: Why the webhooks of the process do not respond yet, as a sentence; "" once they have.
@@ -119,8 +121,10 @@ class OperatorPod(ProcessPod):
         log: Path,
         pod: Object | None = None,
         route: Dial | None = None,
+        *,
+        network: PodNetwork | None = None,
     ) -> None:
-        super().__init__(cluster, log)
+        super().__init__(cluster, log, network)
         self.webhook_problem = ""
         self.has_webhooks = False
         self.credentials_hint = ""

@@ -4,9 +4,13 @@ process_pod     the pod: it starts and kills a process, with the container's var
 process         the command as a subprocess that is never orphaned
 supervision     passes a kubelet's signals and probes on to a process
 readiness       says whether a process is ready, and which process gets the call of a webhook
-output          follows the files to which processes write
+output_pipe     appends the output of a process to its file
+output          follows these files
 launcher        the pod rule `run`: one process for each run of a container
 command_pod     the pod of such a process
+working_dir     its working directory
+exec_command    runs the command of an exec beside it
+obstacles       why a host cannot run such a process
 container       what a pod's spec says: the container, its arguments and its mounts
 volumes         the pod's volumes, as files that follow their objects
 token_secrets   gives each process its own token where the pod reads one from a Secret
@@ -20,5 +24,6 @@ log_lines       finds the lines of its output that a report shows
 redaction       hides the values of Secrets in that output
 errors          the error of a process that cannot be started
 
-The pod's object stays on a simulated node. docs/decisions/0042-the-operators-pod.md has the reasons.
+testing/pod_network connects the processes. The pod's object stays on a simulated node.
+docs/decisions/0042-the-operators-pod.md has the reasons.
 """

@@ -24,6 +24,8 @@ CERTIFICATE_VARIABLES = re.compile(
 
 Behind a company's proxy they name that company's CA, and some of them take precedence over the CA in the kubeconfig.
 """
+DESKTOP_VARIABLES = re.compile(r"XDG_(?!CACHE_HOME$)")
+"""They would lead a process out of its private HOME, to the user's settings and data. Only the cache is shared."""
 SHARED_PATHS = (*TOOL_PATHS, ".config/pip", ".config/uv", ".pip", ".npmrc", ".gitconfig")
 """What the private HOME shares with the user's, by symbolic links: tools, and the settings for their packages."""
 CACHE_VARIABLES = {"XDG_CACHE_HOME": ".cache", "GOPATH": "go"}
@@ -58,7 +60,7 @@ def build_environment(home: Path) -> dict[str, str]:
     inherited = {
         name: value
         for name, value in os.environ.items()
-        if not CLUSTER_VARIABLES.match(name) and not CERTIFICATE_VARIABLES.match(name)
+        if not any(each.match(name) for each in (CLUSTER_VARIABLES, CERTIFICATE_VARIABLES, DESKTOP_VARIABLES))
     }
     return {
         **{

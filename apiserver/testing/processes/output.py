@@ -1,8 +1,4 @@
-"""Follows the files to which processes write their output.
-
-A process writes to a file, and not to a pipe. So it never blocks while the cluster is busy, and a line can be read as soon as the
-process has written it.
-"""
+"""Follows the files that have the output of processes (output_pipe.py). A line can be read as soon as it is written."""
 
 from __future__ import annotations
 
@@ -11,6 +7,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from apiserver.nodes.stand_ins import StandIn, StandIns
+from apiserver.testing.processes.output_pipe import catch_up
 from kvcluster.support.timing import unpatched
 
 POLL_S = 0.05
@@ -41,6 +38,7 @@ class OutputFiles:
     def remove(self, path: Path) -> None:
         """Passes the rest of a file on, and deletes it. This method is idempotent."""
         if path in self._cursors:
+            catch_up(path)
             while self._cursors[path].position < path.stat().st_size:
                 self.collect()
             del self._cursors[path]
@@ -48,6 +46,8 @@ class OutputFiles:
 
     def collect(self) -> None:
         """Passes on what has been written by now."""
+        for path in self._cursors:
+            catch_up(path)
         statuses = {path: path.stat() for path in self._cursors}
         for path in sorted(statuses, key=lambda path: statuses[path].st_mtime_ns):
             cursor = self._cursors[path]

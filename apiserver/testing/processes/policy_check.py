@@ -1,6 +1,6 @@
 """Finds out whether NetworkPolicies deny the pod of a real process the API server.
 
-The process is not in the pod network, so no policy stops its requests. Without this check, an operator would pass
+The process reaches the API server directly, so no policy stops its requests. Without this check, an operator would pass
 its tests, and then hang in a cluster that enforces the policies of its own manifests.
 """
 

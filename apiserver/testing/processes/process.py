@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import re
 import shutil
 import signal
@@ -15,6 +16,7 @@ from apiserver.sandbox.host_token import ExposedTokenError, build_token_launcher
 from apiserver.testing.processes.environment import build_environment, write_kubeconfig
 from apiserver.testing.processes.errors import OperatorStartError
 from apiserver.testing.processes.faster_clock import LEFTOVERS, FasterClock
+from apiserver.testing.processes.output_pipe import OutputPipe, catch_up
 from apiserver.testing.processes.threads import ThreadSampler
 from apiserver.testing.processes.usage import ProcessUsage
 from apiserver.testing.renewed_tokens import RenewedToken
@@ -56,6 +58,7 @@ class PodProcess:
 
     Attributes:
         ports: The port that each `{port}` has become, in order.
+        variables: Its environment.
         has_kubeconfig: Whether the process has got a kubeconfig.
 
     Raises:
@@ -115,16 +118,23 @@ class PodProcess:
         if (executable := shutil.which(arguments[0], path=variables.get("PATH"))) is None:
             raise OperatorStartError(f"the operator cannot be started: there is no executable {arguments[0]!r}")
         try:
-            launcher = build_token_launcher(executable)
+            launcher = build_token_launcher(executable) if namespaces is None else []  # a pod hides the token itself
         except ExposedTokenError as error:
             raise OperatorStartError(f"the operator cannot be started: {error}") from None
         self._cpu_waits_s: dict[str, float] = {}
-        if namespaces is None:
-            self._guard = Child([*launcher, *guard.COMMAND], log=log)
-        else:
-            self._guard = namespaces.spawn(log, launcher)
+        self.variables = variables
+        self._output = OutputPipe(log)
+        try:
+            if namespaces is None:
+                self._guard = Child([*launcher, *guard.COMMAND], log=self._output.writer)
+            else:
+                self._guard = namespaces.spawn(self._output.writer)
+        finally:
+            os.close(self._output.writer)
         self._threads = ThreadSampler(self._guard.pid)
-        self._guard.tell(guard.encode_order(executable, arguments, variables, LEFTOVERS if clock else ()))
+        self._guard.tell(
+            guard.encode_order(os.path.abspath(executable), arguments, variables, LEFTOVERS if clock else ())
+        )
 
     @property
     def exit_code(self) -> int | None:
@@ -176,15 +186,18 @@ class PodProcess:
         self._guard.close_lifeline()
         self._guard.send_signal(signal.SIGTERM)  # a fork of this process may hold the lifeline too
         self._guard.join()
+        self._output.close()
 
 
 def read_all_lines(log: Path) -> list[str]:
     """Returns the whole output in a file."""
+    catch_up(log)
     return log.read_text(errors="replace").splitlines()
 
 
 def read_last_lines(log: Path) -> list[str]:
     """Returns the lines in the last LOG_BYTES of a file."""
+    catch_up(log)
     with log.open("rb") as file:
         file.seek(max(0, log.stat().st_size - LOG_BYTES))
         return file.read().decode(errors="replace").splitlines()

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from http import HTTPStatus
 from pathlib import Path
@@ -21,6 +21,7 @@ from typing import NamedTuple, NoReturn
 from urllib.parse import parse_qsl
 
 import orjson
+from aiohttp import ClientWebSocketResponse
 
 from apiserver.client import Client, HttpTransport, LineStream, Object, TransportResponse, load_kubeconfig
 from apiserver.client.transport import Pairs
@@ -91,6 +92,12 @@ class KubeconfigTransport:
     async def stream(self, method: str, path: str, *, query: Pairs = (), headers: Pairs = ()) -> LineStream:
         with _hiding_credentials():
             return await self._transport.stream(method, path, query=query, headers=headers)
+
+    async def open_websocket(
+        self, path: str, protocols: Sequence[str], *, query: Pairs = (), headers: Pairs = ()
+    ) -> ClientWebSocketResponse:
+        with _hiding_credentials():
+            return await self._transport.open_websocket(path, protocols, query=query, headers=headers)
 
     async def close(self) -> None:
         await self._transport.close()
@@ -179,6 +186,12 @@ class ScopedTransport(KubeconfigTransport):
         if method not in _READS and not is_connection:
             raise ValueError(f"{method} {path}: on a real cluster, a write cannot be sent as a stream")
         return await super().stream(method, path, query=query, headers=headers)
+
+    async def open_websocket(
+        self, path: str, protocols: Sequence[str], *, query: Pairs = (), headers: Pairs = ()
+    ) -> ClientWebSocketResponse:
+        path, _, query = self._resolve("GET", path, query)
+        return await super().open_websocket(path, protocols, query=query, headers=headers)
 
     async def close(self) -> None:
         """Waits for the responses to writes whose callers were cancelled, and closes the connections."""

@@ -63,7 +63,7 @@ class Child:
 
     Args:
         command: A command that exits when its lifeline closes, such as one of `child_command`. The lifeline is its stdin.
-        log: The file to which its output is appended. By default, it has the stdout and stderr of this process.
+        log: The file to which its output is appended, or a descriptor. By default, it has the stdout and stderr of this process.
         pipes_stdout: Its stdout is the pipe `stdout`, and only its stderr goes to the log.
         env: Its whole environment; by default that of this process.
         pass_fds: The descriptors that it inherits.
@@ -81,7 +81,7 @@ class Child:
         self,
         command: Sequence[str],
         *,
-        log: str | Path | None = None,
+        log: str | Path | int | None = None,
         pipes_stdout: bool = False,
         env: Mapping[str, str] | None = None,
         pass_fds: Sequence[int] = (),
@@ -93,7 +93,11 @@ class Child:
         if locks:
             env = {**(os.environ if env is None else env), LOCKS_VARIABLE: ",".join(map(str, locks))}
         with ExitStack() as inherited, ExitStack() as on_error:
-            output = None if log is None else inherited.enter_context(open_log(log))
+            output: IO[bytes] | None = None
+            if isinstance(log, int):
+                output = inherited.enter_context(open(log, "wb", closefd=False))
+            elif log is not None:
+                output = inherited.enter_context(open_log(log))
             childs_end, own_end = os.pipe()
             inherited.callback(os.close, childs_end)
             self._lifeline = on_error.enter_context(open(own_end, "wb"))

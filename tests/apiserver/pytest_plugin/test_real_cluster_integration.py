@@ -51,6 +51,17 @@ async def test_namespace(kube, number):
     assert kube.get("configmap/settings")["data"] == {"owner": "them"}
 
 
+def test_exec_reaches_the_pods_of_the_test(kube, tmp_path: Path):
+    suite = """
+def test_it(kube):
+    kube.apply(POD)
+    kube.wait("pod/web", "Running")
+    assert kube.exec("pod/web", ["echo", "hello"]).stdout == "hello\\n"
+"""
+    report = run_on(kube, tmp_path, suite)
+    assert "1 passed" in report, report
+
+
 @pytest.mark.parametrize(
     ("ending", "result"),
     [

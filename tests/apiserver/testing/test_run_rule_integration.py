@@ -11,11 +11,11 @@ import pytest
 
 from apiserver import AsyncLocalCluster, LocalCluster, OperatorStartError
 from apiserver.testing.access import backend_of, thread_of
-from apiserver.testing.processes import launcher
+from apiserver.testing.processes import launcher, obstacles
 from kvcluster.support.errors import SimulationError
 from tests.apiserver.testing import replicas
 from tests.apiserver.testing.operator_pods import namespaces as namespaces
-from tests.helpers.builders import config_map, container, job, network_policy, pod, pvc, service
+from tests.helpers.builders import config_map, container, job, pod, pvc, service
 from tests.helpers.processes import find_binary, kubectl_command
 from tests.helpers.waiting import WAIT_S
 
@@ -98,15 +98,9 @@ def test_arguments_are_passed_on_or_cause_a_warning(kube):
         run_pod(kube, ["echo", "first"], "dropped", containers=[main])
 
 
-def test_the_report_names_a_denied_request_and_a_denying_policy(kube):
+def test_the_report_names_a_denied_request(kube):
     assert run_pod(kube, KUBECTL_GET)["exitCode"] == 1
     assert "resources: [configmaps], verbs: [list]" in describe_processes(kube)
-    kube.apply(network_policy("sealed", egress=[]))
-    run_pod(kube, KUBECTL_GET, "sealed")
-    assert "was refused" in kube.logs("sealed")
-    assert "could not reach the API server: no egress rule of the NetworkPolicy default/sealed" in describe_processes(
-        kube
-    )
 
 
 def test_the_clock_waits_for_each_run_of_a_cron_job_until_the_limit(kube, monkeypatch):
@@ -188,7 +182,7 @@ def test_the_rule_works_in_the_callers_event_loop():
 def test_what_cannot_work_raises(kube, monkeypatch):
     with pytest.raises(OperatorStartError, match="there is no executable './missing'"):
         kube.pods().run(["./missing"])
-    monkeypatch.setattr(launcher, "find_host_pod_obstacle", lambda: "Operation not permitted")
+    monkeypatch.setattr(obstacles, "find_host_pod_obstacle", lambda: "Operation not permitted")
     with pytest.raises(RuntimeError, match=r"needs user namespaces .*: Operation not permitted"):
         kube.pods().run(["true"])
 

@@ -25,6 +25,7 @@ from kvcluster.virtual_time.progress import MAX_CREDIT, Progress
 WEBHOOK = Hold("webhook", until_real_s=104)
 FOR_WEBHOOK = Wait(Cause.CALLS, 104)
 PROCESS = Hold("a process that stops", until_real_s=inf, allows_steps=True)
+WAITING = PROCESS._replace(is_waiting=True)
 FOR_PROCESS = Wait(Cause.CALLS, inf)
 FOR_CLIENTS = Wait(Cause.REACTIONS, 100.25)
 BRIEF = Skip(100.5, is_brief=True)
@@ -104,6 +105,14 @@ PROCESS_CHANGES = [
     row("but not the steps of its next pod", "manual", BRIEF, target_s=1000, brief_s=100.5, holds=[PROCESS]),
     row("unless a deadline comes first", "auto", FOR_PROCESS, brief_s=100.5, deadline_s=100.2, holds=[PROCESS]),
     row("or a call runs too", "manual", FOR_WEBHOOK, brief_s=100.5, holds=[PROCESS, WEBHOOK]),
+    row("a waiting process lets an advance creep", "manual", Skip(100.05), target_s=1000, holds=[WAITING]),
+    row("at real speed", "manual", Wait(Cause.CALLS, 100.05), target_s=1000, moved_real_s=100, holds=[WAITING]),
+    row("and arrive", "manual", Stay.ARRIVED, target_s=100, holds=[WAITING]),
+    row("and a step pass a deadline", "manual", Skip(100.05), brief_s=100.5, deadline_s=100.2, holds=[WAITING]),
+    row("but no deadline passes by itself", "manual", FOR_PROCESS, deadline_s=100.01, holds=[WAITING]),
+    row("and none is skipped", "auto", FOR_PROCESS, deadline_s=700, holds=[WAITING]),
+    row("a clock that passes needs no help", "auto", Wait(Cause.CALLS, 103), target_s=103, holds=[WAITING]),
+    row("a busy process still holds it", "manual", FOR_PROCESS, target_s=1000, holds=[WAITING, PROCESS]),
 ]
 RESTS = [
     row("a settled loop is at rest", "manual", Rest.FULL),

@@ -12,7 +12,6 @@ import fcntl
 import json
 import os
 import signal
-import socket
 import sys
 import termios
 from collections.abc import Iterator, Mapping, Sequence
@@ -23,6 +22,7 @@ from apiserver.real_nodes.runtimes.isolation.owners import ignore_chown_to_unmap
 from apiserver.real_nodes.runtimes.isolation.rootfs import Volume, change_root
 from apiserver.real_nodes.runtimes.isolation.seccomp import join_new_keyring
 from apiserver.sandbox import kernel
+from apiserver.sandbox.terminal import send_terminal
 
 
 class ProcessSpec(NamedTuple):
@@ -204,12 +204,3 @@ def _set_up_terminal() -> None:
         os.dup2(terminal, number)
     os.close(terminal)
     fcntl.ioctl(0, termios.TIOCSCTTY, 0)
-
-
-def send_terminal(through: int) -> int:
-    """Opens a pseudo-terminal. Sends the master through a unix socket, and returns the slave."""
-    master, slave = os.openpty()
-    with socket.socket(fileno=os.dup(through)) as receiver:
-        socket.send_fds(receiver, [b"terminal"], [master])
-    os.close(master)
-    return slave

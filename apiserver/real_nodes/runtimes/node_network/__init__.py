@@ -14,6 +14,7 @@ The closest counterparts elsewhere are RootlessKit and the CNI bridge plugin.
 
 import subprocess
 
+from apiserver.nodes.stdio import StdioFds
 from apiserver.real_nodes.runtimes.isolation.launch import ProcessSpec
 from apiserver.real_nodes.runtimes.node_network.bare_node import BareNode
 from apiserver.real_nodes.runtimes.node_network.egress import (
@@ -29,7 +30,6 @@ from apiserver.real_nodes.runtimes.node_network.namespace import (
     NamespacesRejectedError,
     NodeNamespace,
     RunningProcess,
-    StdioFds,
 )
 from apiserver.real_nodes.runtimes.requirements import missing_packages
 from apiserver.sandbox.conntrack import UdpFlow

@@ -2,7 +2,6 @@
 
 runtime         implements `Runtime`
 entrypoints     builds a container's process from its command or a well-known image
-streams         pipes and terminals, for logs, exec and attach
 container_log   log files in CRI's format
 
 Each container has its own process tree and writable layer. Each pod has its own address, hostname and ports. Containers

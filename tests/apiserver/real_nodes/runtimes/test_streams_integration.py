@@ -11,12 +11,12 @@ import pytest
 import uvloop
 
 from apiserver.nodes.runtime import PortMapping, RuntimeFailure
+from apiserver.nodes.stdio import ParentStdio
 from apiserver.protocols.descriptors import DescriptorTransport
-from apiserver.real_nodes.runtimes.isolation.launch import send_terminal
 from apiserver.real_nodes.runtimes.node_network import BareNode, HostPorts
 from apiserver.real_nodes.runtimes.node_network.namespace import finish_start
 from apiserver.real_nodes.runtimes.process.container_log import ContainerLog
-from apiserver.real_nodes.runtimes.process.streams import ParentStdio
+from apiserver.sandbox.terminal import send_terminal
 from tests.helpers.processes import run_process
 
 

@@ -9,17 +9,31 @@ import os
 import socket
 import termios
 from collections.abc import Awaitable, Callable
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from apiserver.protocols.descriptors import DescriptorTransport
-from apiserver.real_nodes.runtimes.node_network import StdioFds
-from apiserver.real_nodes.runtimes.process.container_log import ContainerLog
 
 _END_OF_INPUT = b"\x04"
 """Ctrl-D, which means EOF on a terminal."""
 
 _WRITE_BYTES = 65536
 """The capacity of a Linux pipe. A larger write would only copy bytes that the pipe cannot take."""
+
+
+class StdioFds(NamedTuple):
+    """The descriptors for the standard streams of a new process. The caller closes them after the start."""
+
+    stdin: int
+    stdout: int
+    stderr: int
+
+
+class ContainerLog(Protocol):
+    """Gets the output of a container's main process."""
+
+    def write(self, stream: bytes, data: bytes) -> None: ...
+
+    def end(self, stream: bytes) -> None: ...
 
 
 class Output(asyncio.Protocol):

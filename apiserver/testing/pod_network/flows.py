@@ -1,0 +1,112 @@
+"""The table of the connections that the router has admitted, like the kernel's conntrack. No I/O."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from apiserver.sandbox.pod_link_init import GATEWAY
+from apiserver.testing.pod_network.decisions import Delivery
+from apiserver.testing.pod_network.links import Link
+from apiserver.testing.pod_network.packets import TCP, UDP, Ends, find_checksum_change, pack_ends, reverse, unpack_ends
+
+MAX_FLOWS = 16_384
+"""With one more, the oldest flow that is no open TCP connection is forgotten. If all are open, a new connection hangs."""
+_FIRST_PORT, _PORTS = 1024, 65536 - 1024
+
+
+class Flow:
+    """A TCP connection, or the datagrams between two UDP sockets.
+
+    Attributes:
+        sent: The ends as the client sends them.
+        arrived: The ends as the server receives them.
+        sequence: For TCP, the sequence number of the SYN, which tells a retransmission from a new connection.
+        is_accepted: For TCP, whether the server has accepted the connection.
+        closed_sides: For TCP, which sides have sent a FIN: 1 for the client, plus 2 for the server.
+        used_s: For UDP, when the client last sent a datagram.
+        changes: For UDP, the count of the changes of Services at that time.
+    """
+
+    __slots__ = (
+        "arrived",
+        "changes",
+        "client",
+        "closed_sides",
+        "delivery",
+        "is_accepted",
+        "protocol",
+        "sent",
+        "sequence",
+        "used_s",
+    )
+
+    def __init__(self, protocol: int, client: Link, delivery: Delivery, sent: Ends, arrived: Ends) -> None:
+        self.protocol, self.client, self.delivery, self.sent, self.arrived = protocol, client, delivery, sent, arrived
+        self.sequence = b""
+        self.is_accepted = False
+        self.closed_sides = self.changes = 0
+        self.used_s = 0.0
+
+
+class Leg(NamedTuple):
+    """One direction of a flow: its packets get these `ends`, and go to this `receiver`."""
+
+    flow: Flow
+    is_response: bool
+    receiver: Link
+    ends: Ends
+    checksum_change: int
+
+
+class FlowTable:
+    """`legs` has, for each protocol, both directions of each flow by the ends of their packets."""
+
+    def __init__(self) -> None:
+        self.legs: dict[int, dict[Ends, Leg]] = {TCP: {}, UDP: {}}
+        self._open: dict[Flow, None] = {}
+        self._expendable: dict[Flow, None] = {}  # the oldest is first
+
+    def add(self, protocol: int, client: Link, sent: Ends, delivery: Delivery) -> Leg | None:
+        """Adds a flow, and returns the direction from its client. Returns None if the table is full."""
+        if len(self._open) + len(self._expendable) >= MAX_FLOWS:
+            if not self._expendable:
+                return None
+            self.remove(next(iter(self._expendable)))
+
+        # A pod that reaches itself through a Service would otherwise answer itself, and not the Service.
+        (address, port), _ = unpack_ends(sent)
+        if delivery.link is client:
+            address = GATEWAY
+        # A client may use one port for two Services that lead to the same endpoint. The server must see two ports.
+        legs, server = self.legs[protocol], (delivery.link.address, delivery.port)
+        while reverse(arrived := pack_ends((address, port), server)) in legs:
+            port = _FIRST_PORT + (port + 7919) % _PORTS
+
+        flow = Flow(protocol, client, delivery, sent, arrived)
+        self._expendable[flow] = None
+        legs[reverse(arrived)] = Leg(flow, True, client, reverse(sent), find_checksum_change(arrived, sent))
+        legs[sent] = Leg(flow, False, delivery.link, arrived, find_checksum_change(sent, arrived))
+        return legs[sent]
+
+    def mark_accepted(self, flow: Flow) -> None:
+        flow.is_accepted = True
+        del self._expendable[flow]
+        self._open[flow] = None
+
+    def mark_closed(self, leg: Leg) -> None:
+        """Records a FIN. The flow stays for the last acknowledgments."""
+        flow = leg.flow
+        flow.closed_sides |= 2 if leg.is_response else 1
+        if flow.closed_sides == 3 and flow in self._open:
+            del self._open[flow]
+            self._expendable[flow] = None
+
+    def remove(self, flow: Flow) -> None:
+        self._open.pop(flow, None)
+        self._expendable.pop(flow, None)
+        del self.legs[flow.protocol][flow.sent], self.legs[flow.protocol][reverse(flow.arrived)]
+
+    def remove_link(self, link: Link) -> None:
+        for flow in [*self._open, *self._expendable]:
+            if link in (flow.client, flow.delivery.link):
+                self.remove(flow)

@@ -138,9 +138,10 @@ class KubeCluster(ABC):
         KUBERNETES_SERVICE_HOST and HELM_KUBEAPISERVER.
 
         The defaults that the Python client libraries keep name this cluster too, even if `load_kube_config()` was called
-        before the block. A client object that was built before the block cannot be redirected: if it opens a connection to
-        a cluster of your own kubeconfig, it gets a RuntimeError. A connection that is already open is not covered
-        (docs/connecting-clients.md). The end of the block restores everything.
+        before the block. A client object that was built before the block cannot be redirected: its open connections to
+        the clusters of your own kubeconfig are shut down, and a new one raises RuntimeError. A child process whose HOME or
+        KUBECONFIG leads to those clusters gets this one (docs/connecting-clients.md). The end of the block restores the
+        variables and the defaults.
 
         Args:
             service_account: An existing ServiceAccount, as "NAMESPACE/NAME". Clients then use its token and its

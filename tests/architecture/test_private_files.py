@@ -37,6 +37,8 @@ OTHERS = {
     "kvcluster/cli/bench_sweep.py write_sweep": "results of load tests",
     "kvcluster/cli/click_flags.py _write_sections": "no file: `write_text` is a method of click's help formatter",
     "kvcluster/cli/click_flags.py _HelpFormatter.write_text": "no file: it overrides that method",
+    "kvcluster/cluster/processes/state.py StateDir._claim": "nothing: the mark of the members' data stays empty",
+    "kvcluster/server/restoring.py marking_restore": "nothing: the mark of an unfinished restore stays empty",
     "kvcluster/wal/": "the data directory: created with mode 0600, and synced",
     "kvcluster/support/process/child.py open_log": "the logs of processes: created with mode 0600",
     "kvcluster/support/process/child.py Child.__init__": "nothing: it is a pipe",

@@ -10,6 +10,7 @@ expansion     expands the words of a command
 programs      the programs that are understood, such as echo, test and sleep
 network_clients  curl, wget, nc and nslookup
 interpreter   control flow and the shell's own commands
+conditions    searches for answers to unknown conditions with which a script does not fail
 
 What is not understood is never ignored. A program such as `./migrate` is assumed to succeed, and the result lists that
 assumption. The tests compare generated scripts with dash.
@@ -18,9 +19,10 @@ Specification: POSIX.1-2017, "Shell Command Language".
 """
 
 from apiserver.nodes.simulated.shell.budget import MAX_COST, Budget
+from apiserver.nodes.simulated.shell.conditions import find_best_run
 from apiserver.nodes.simulated.shell.interpreter import run_command
 from apiserver.nodes.simulated.shell.network_clients import NETWORK_CLIENTS
-from apiserver.nodes.simulated.shell.process import STDOUT, UNKNOWN, Environment, Input, Output, Result, Sigterm
+from apiserver.nodes.simulated.shell.process import STDOUT, UNKNOWN, Environment, Input, Output, Result, Sigterm, Turns
 from apiserver.nodes.simulated.shell.programs import SERVER_IMAGES, is_standard
 from apiserver.nodes.simulated.shell.surroundings import Files, History, Host, only_latest, value_at
 
@@ -41,6 +43,8 @@ __all__ = [
     "Output",
     "Result",
     "Sigterm",
+    "Turns",
+    "find_best_run",
     "is_standard",
     "run_command",
 ]

@@ -24,6 +24,7 @@ from apiserver.nodes.simulated.shell.process import (
     STDIN,
     STDOUT,
     UNKNOWN,
+    Block,
     BlockedError,
     Dialect,
     Environment,
@@ -33,6 +34,7 @@ from apiserver.nodes.simulated.shell.process import (
     Result,
     Run,
     Sigterm,
+    Turns,
 )
 from apiserver.nodes.simulated.shell.programs import is_standard, run_program
 from apiserver.nodes.simulated.shell.surroundings import value_at
@@ -82,7 +84,7 @@ def run_command(
     words: Sequence[str],
     environment: Environment,
     stdin: Input,
-    failing: str = "",
+    turns: Turns = (),
     budget: Budget | None = None,
     sigterm: Sigterm | None = None,
 ) -> Result:
@@ -92,13 +94,13 @@ def run_command(
         words: The program and its arguments.
         environment: What is known about the container.
         stdin: The standard input, which is consumed.
-        failing: A key of `Result.guesses`. This unknown command is assumed to fail, and all others to succeed.
+        turns: Decides which unknown conditions are false. All other unknown commands are assumed to succeed.
         budget: The work that the run may do; by default MAX_COST. A command that needs more is assumed to run forever.
         sigterm: A signal for the command. The result is then meaningful only if it `traps_term`.
     """
     if sigterm is not None:  # No loop may skip the iteration in which the signal arrives.
         environment = environment._replace(changes_s=tuple(sorted((*environment.changes_s, sigterm.after_s))))
-    run = Run(environment, failing, budget or Budget())
+    run = Run(environment, turns, budget or Budget())
     process = Process(run, stdin)
     if sigterm is not None:
         run.sigterm, run.receiver = sigterm, process
@@ -137,6 +139,8 @@ def run_command(
         hosts,
         to_message,
         run.traps_term,
+        run.condition_count,
+        run.states,
     )
 
 
@@ -263,6 +267,7 @@ def _run_script(shell: Process, script: str, *, is_complete: bool = True) -> Non
     if shell.dialect is Dialect.BASH and is_complete and not script.endswith(("\n", "\\")):
         script += "\n"  # Only bash completes the last line, which shows in a here-document that lacks its delimiter.
     parser = Parser(script if is_complete else script[: script.rfind("\n") + 1], shell.run.budget)
+    block = Block(shell)
     while True:
         try:
             line = parser.read_line()
@@ -274,7 +279,7 @@ def _run_script(shell: Process, script: str, *, is_complete: bool = True) -> Non
             raise exit_error from None
         if line is None:
             break
-        _run_list(shell, line)
+        _run_list(shell, line, block)
     if not is_complete:
         shell.wait_until(inf)
 
@@ -316,16 +321,18 @@ def _check_errexit(shell: Process) -> None:
         raise ExitError
 
 
-def _run_list(shell: Process, commands: syntax.Commands) -> None:
+def _run_list(shell: Process, commands: syntax.Commands, block: Block | None = None) -> None:
+    block = block or Block(shell)
     for and_or in commands:
-        if not and_or.is_background:
+        if and_or.is_background:
+            job = shell.fork()
+            job.files[STDIN] = Input()
+            _run_to_exit(job, partial(_run_and_or, job, and_or))
+            shell.jobs[f"{UNKNOWN}{len(shell.jobs)}"] = job  # The process ID is unknown, but `wait $!` finds the job.
+            shell.status = 0
+        else:
             _run_and_or(shell, and_or)
-            continue
-        job = shell.fork()
-        job.files[STDIN] = Input()
-        _run_to_exit(job, partial(_run_and_or, job, and_or))
-        shell.jobs[f"{UNKNOWN}{len(shell.jobs)}"] = job  # The process ID is unknown, but `wait $!` finds the job.
-        shell.status = 0
+        block.record_step()
 
 
 def _run_and_or(shell: Process, and_or: syntax.AndOr) -> None:
@@ -392,7 +399,7 @@ def _run(shell: Process, command: syntax.Command) -> None:
             case syntax.Function(name, function_body, has_keyword):
                 if has_keyword and shell.dialect in (Dialect.DASH, Dialect.ANY):
                     shell.run.assume("`sh` has the keyword `function`, which dash lacks")
-                shell.functions[name] = function_body
+                shell.define(name, function_body)
                 shell.status = 0
             case syntax.Redirected(inner, redirections):
                 with _redirected(shell, redirections):
@@ -815,7 +822,7 @@ def _local(shell: Process, arguments: list[str]) -> int:
 def _unset(shell: Process, arguments: list[str]) -> int:
     if arguments[:1] == ["-f"]:
         for name in arguments[1:]:
-            shell.functions.pop(name, None)
+            shell.define(name, None)
         return 0
     shell.variables |= dict.fromkeys(arguments)
     shell.exported -= set(arguments)

@@ -217,3 +217,50 @@ def test_outputs_have_their_times_and_background_jobs_end_with_the_script():
 def test_nothing_runs_on_the_host(tmp_path):
     interpret(f"touch {tmp_path}/a; echo > {tmp_path}/b; echo $(touch {tmp_path}/c); echo $((__import__(os)))")
     assert list(tmp_path.iterdir()) == []
+
+
+QUESTIONS = "".join(f"if [ -f /extra-{n} ]; then echo extra; fi; [ -d /more-{n} ] && echo more\n" for n in range(10))
+SETTINGS = "".join(f"if [ -f /extra-{n} ]; then extra_{n}=1; fi\n" for n in range(20))
+GUARD = "if [ ! -f /cert ]; then exit 1; fi\n"
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        GUARD + GUARD.replace("cert", "key"),
+        QUESTIONS + GUARD,
+        GUARD + QUESTIONS + "true",
+        f"[ -f /lock ] && locked=1\n{QUESTIONS}exit $locked 0",
+        'a=$(./a); b=$(./b); [ -z "$a" ] && exit 1; [ -z "$b" ] || exit 1',
+        "if [ -f /a ]; then f() { exit 1; }; else f() { :; }; fi; [ -f /b ]; f",
+        "while true; do if [ -f /error ]; then exit 1; fi; sleep 1; done",
+    ],
+)
+def test_a_script_does_not_fail_if_its_conditions_can_turn_out_well(script):
+    prediction = predict(["sh", "-c", script], ENVIRONMENT)
+    assert prediction.end.exit_code == 0 and any(clause.endswith("fails") for clause in prediction.assumptions)
+
+
+@pytest.mark.parametrize(
+    "script",
+    [
+        "if [ -f /a ]; then exit 3; else exit 4; fi",
+        f"{QUESTIONS}exit 3",
+        f"main() {{ {QUESTIONS}exit 3; }}; main",
+        "until [ -f /ready ]; do sleep 1; done; exit 3",
+    ],
+)
+def test_a_script_fails_if_no_answer_helps(script):
+    assert predict(["sh", "-c", script], ENVIRONMENT).end.exit_code == 3
+
+
+def test_success_is_assumed_if_the_budget_ends_the_search():
+    prediction = predict(["sh", "-c", f"{SETTINGS}exit 3"], ENVIRONMENT, shell.Budget(200_000))
+    assert prediction.end[:2] == (0, 0) and "too many unknown conditions" in prediction.assumptions[0]
+
+
+@pytest.mark.parametrize(
+    "expansion", [r"${x%\"}", r"${x//\"/}", r"${y:-\"}", """${x//'"'/}""", """${y:-'"'}""", r"${x//$'\''/}", '${x#"a"}']
+)
+def test_a_quoted_expansion_may_contain_a_quotation_mark(expansion):
+    assert predict(["bash", "-c", f'x=abc; echo "{expansion}"'], ENVIRONMENT).end.exit_code == 0

@@ -124,11 +124,11 @@ def test_the_budget_is_enough_for_an_ordinary_loop():
     assert (result.after_s, result.exit_code, result.assumptions) == (1000, 3, [])
 
 
-def test_a_failure_is_kept_if_the_budget_ends_before_its_condition_is_tried_again():
+def test_success_is_assumed_if_the_budget_ends_before_its_condition_is_tried_again():
     words, needed = ["sh", "-c", "seq 100; [ -f lock ]; exit 1"], shell.Budget()
     shell.run_command(words, ENVIRONMENT, shell.Input(), budget=needed)
     prediction = predict(words, ENVIRONMENT, shell.Budget(needed.spent + 100))
-    assert (prediction.end.exit_code, prediction.cost) == (1, needed.spent + 100)
+    assert (prediction.end.exit_code, prediction.cost) == (0, needed.spent + 100)
 
 
 # A whole pod ----------------------------------------------------------------------------------------------------------

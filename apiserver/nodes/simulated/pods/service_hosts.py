@@ -4,7 +4,7 @@
     web.shop.svc[.cluster.local]       the Service in the namespace shop
     db-0.db.shop.svc[.cluster.local]   one of its ready endpoints
 
-Any other name, even `web.shop`, could be a host outside the cluster, and is unknown.
+Any other name, even `web.shop`, could be a host outside the cluster. policy_hosts.py decides about those.
 
 Specification: Kubernetes DNS-Based Service Discovery 1.0.1.
 """

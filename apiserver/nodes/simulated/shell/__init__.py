@@ -8,7 +8,7 @@ arithmetic    evaluates `$((…))`
 patterns      matches the patterns of `case`
 expansion     expands the words of a command
 programs      the programs that are understood, such as echo, test and sleep
-network_clients  curl, wget, nc and nslookup
+network_clients  curl, wget, nc and the other clients, as far as they fail
 interpreter   control flow and the shell's own commands
 conditions    searches for answers to unknown conditions with which a script does not fail
 

@@ -3,7 +3,7 @@
 In `if [ ! -f /cert ]; then exit 1; fi`, the failure comes only from the guess that the condition is true. So a failing script is
 interpreted again with other answers, the newest condition first, because that is the likeliest cause.
 
-Most conditions do not matter: after `if [ -f /extra ]; then echo extra; fi`, the shell is in the same state with both answers. The
+Most conditions do not matter: after `if [ -f /extra ]; then echo extra; fi`, the shell has the same state with both answers. The
 conditions after a state are tried only once, so twenty such lines cost twenty runs, and not a million.
 """
 

@@ -18,6 +18,7 @@ from apiserver.nodes.simulated.shell import patterns, syntax
 from apiserver.nodes.simulated.shell.arithmetic import INTEGER
 from apiserver.nodes.simulated.shell.budget import Budget, LimitError
 from apiserver.nodes.simulated.shell.expansion import Expander
+from apiserver.nodes.simulated.shell.network_clients import fails_to_open_socket
 from apiserver.nodes.simulated.shell.process import (
     MESSAGE_FILE,
     STDERR,
@@ -70,6 +71,10 @@ _DEVICES = {"/dev/stdin": STDIN, "/dev/stdout": STDOUT, "/dev/stderr": STDERR}
 
 class _ReturnError(Exception):
     """Leaves a function."""
+
+
+class _RedirectionError(Exception):
+    """Fails a command before it starts."""
 
 
 class _LoopJumpError(Exception):
@@ -409,6 +414,9 @@ def _run(shell: Process, command: syntax.Command) -> None:
                     shell.forget_variables_in(text)
                 shell.status = shell.run.guess_status(text)
                 _check_errexit(shell)
+    except _RedirectionError:
+        shell.status = 1
+        _check_errexit(shell)
     finally:
         shell.depth -= 1
 
@@ -528,8 +536,8 @@ def _redirected(shell: Process, redirections: list[syntax.Redirection]) -> Itera
     before = {redirection.descriptor: shell.files.get(redirection.descriptor) for redirection in redirections}
     if any(redirection.operator.startswith("&") for redirection in redirections):
         before[STDERR] = shell.files[STDERR]
-    _redirect(shell, redirections)
     try:
+        _redirect(shell, redirections)
         yield
     finally:
         shell.files |= before
@@ -556,6 +564,8 @@ def _redirect(shell: Process, redirections: list[syntax.Redirection]) -> None:
             shell.open_message_file(descriptor, appends=operator.endswith(">>"))
         elif operator == "<" and (text := shell.read_file(target)) is not None:
             shell.files[descriptor] = Input(text)
+        elif fails_to_open_socket(shell, target):
+            raise _RedirectionError
         else:
             shell.run.assume(f"the redirection {shell.run.quote(operator + target)} succeeds")
             shell.files[descriptor] = Input(UNKNOWN)

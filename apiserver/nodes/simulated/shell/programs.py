@@ -61,7 +61,7 @@ _SHORT_LIVED = frozenset(
         "[", "[[", "test", "echo", "printf", "date", "hostname", "id", "ls", "pwd", "uname", "whoami", "touch", "mkdir",
         "rm", "cp", "mv", "ln", "chmod", "chown", "cd", "env", "printenv", "cat", "seq", "grep", "head", "wc", "read",
         "export", "curl", "wget", "nslookup", "mysql", "mysqladmin", "mysqldump", "mariadb", "mariadb-admin", "mongo",
-        "mongosh", "psql", "pg_isready", "pg_dump", "redis-cli", "rabbitmqctl", "sync",
+        "mongosh", "psql", "pg_isready", "pg_dump", "redis-cli", "rabbitmqctl", "sync", "getent", "valkey-cli",
     )
 )  # fmt: skip
 """The programs that are no servers, even if their result is unknown."""

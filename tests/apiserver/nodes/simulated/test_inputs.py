@@ -125,7 +125,29 @@ CASES = {
     "curl headless-empty": 6,
     "curl web-0.headless.default.svc": "assumed",
     "curl web-1.headless.default.svc": 6,
-    "curl external && curl localhost && curl absent.default && curl 10.0.0.1 && curl $HOSTNAME": "assumed",
+    "curl external && curl localhost && curl absent.example && curl 10.0.0.1 && curl $HOSTNAME": "assumed",
+    "curl absent.default": 6,
+    "curl empty.default": 7,
+    "curl web.default && curl web-0.headless && curl example.com": "assumed",
+    "curl -fsS --max-redirs 3 --tcp-nodelay absent": 6,
+    "curl --unix-socket /run/app.sock http://absent": "assumed",
+    "wget -nv --spider --no-cache absent": 1,
+    "pg_isready -q -h absent -U shop": 2,
+    "PGHOST=empty pg_isready": 2,
+    "pg_isready -d postgres://shop@absent:5432/shop": 2,
+    "pg_isready && pg_isready -h /run/postgresql && pg_isready -h web -p 80": "assumed",
+    "mysqladmin ping -habsent -uroot -psecret --silent": 1,
+    "mysqladmin ping --host=absent --wait=2": 1,
+    "mysqladmin ping --host=absent --wait": "running",
+    "mysqladmin ping -h localhost": "assumed",
+    "redis-cli -h absent ping | grep PONG": 1,
+    "redis-cli -u redis://absent ping": 1,
+    "redis-cli -h absent -s /run/redis.sock ping && redis-cli echo -h absent": "assumed",
+    "getent hosts absent": 2,
+    "getent passwd absent && getent hosts empty && getent hosts $HOSTNAME": "assumed",
+    "bash -c '</dev/tcp/absent/80'": 1,
+    "bash -c 'exec 3<>/dev/tcp/empty/80 || exit 4'": 4,
+    "bash -c 'echo >/dev/tcp/web/80'": "assumed",
     "curl --proxy web absent": "assumed",
     "http_proxy=web curl absent": "assumed",
     "curl --retry 3 --retry-connrefused -m5 empty": 7,
@@ -183,6 +205,24 @@ def test_a_name_is_unknown_if_the_pod_may_resolve_it_elsewhere(shop: LocalCluste
     for name, spec in specs.items():
         run(shop, name, "curl absent", **spec)
     assert {outcome_of(shop, name) for name in specs} == {"assumed"}
+
+
+def test_a_wait_for_a_name_with_a_namespace_ends_with_its_service(cluster: LocalCluster) -> None:
+    run(cluster, "client", "until pg_isready -h db.default -p 80; do sleep 1; done")
+    cluster.advance(5)
+    assert outcome_of(cluster, "client") == "running"
+    create_service(cluster, "db")
+    create_server(cluster, "db")
+    cluster.advance(5)
+    assert status_of(cluster, "client")["phase"] == "Succeeded"
+
+
+def test_a_namespace_does_not_hide_a_public_host_or_an_endpoint(shop: LocalCluster) -> None:
+    for name in ("dev", "headless"):
+        create(shop, "Namespace", name)
+    run(shop, "unhidden", "curl go.dev && curl web-0.headless")
+    shop.advance(1)
+    assert outcome_of(shop, "unhidden") == "assumed"
 
 
 def test_no_assumption_shows_a_secret(shop: LocalCluster) -> None:

@@ -1,0 +1,2 @@
+image: example.com/orders:1
+redisImage: redis:8

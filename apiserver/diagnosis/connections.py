@@ -27,7 +27,7 @@ from apiserver.objects.placement.network_policies import (
     Route,
     Verdict,
     list_addresses,
-    list_slice_ports,
+    list_slice_endpoints,
 )
 from apiserver.objects.placement.routing import (
     DNS_KEY,
@@ -55,8 +55,9 @@ class ConnectionVerdict:
     """The result of `kube.can_connect`. It is true if the connection is allowed, and false if it is denied.
 
     Attributes:
-        outcome: "allowed", "denied" or "partial". It is partial if only some pairs of pods are allowed, or if a Service is
-            reachable but DNS is denied. A partial result raises ValueError in `assert` and in `assert not`.
+        outcome: "allowed", "denied" or "partial". It is partial if only some pairs of pods are allowed, if a Service is
+            reachable but DNS is denied, or if a rule matches the API server only in some clusters.
+            A partial result raises ValueError in `assert` and in `assert not`.
         policies: The NetworkPolicies as "NAMESPACE/NAME". For an allowed connection, they are those with a matching rule.
             Otherwise they are all that isolate a denied end, because no single policy decides a denial.
         reason: One sentence that explains the outcome.
@@ -90,7 +91,7 @@ class Topology:
     ) -> None:
         self.view = Forecast(nodes, pods, services, slices)
         by_name = {namespace["metadata"]["name"]: namespace for namespace in namespaces}
-        self.policies = Policies(policies, by_name.get, list_slice_ports(self.view.list_slices(API_SERVER_KEY)))
+        self.policies = Policies(policies, by_name.get, list_slice_endpoints(self.view.list_slices(API_SERVER_KEY)))
         self._pods = [pod for pod in pods if list_addresses(pod) and not is_finished(pod)]
         self._owners = owners
 
@@ -126,6 +127,8 @@ class Topology:
             return _conclude("partial", denied, "some pairs of pods can connect, but ")
         if blocked:
             return ConnectionVerdict("partial", (), f"some pairs of pods can connect, but {blocked[0]}")
+        if doubtful := [verdict for verdict in verdicts if verdict.doubt]:
+            return _conclude("partial", doubtful)
         if service is not None and isinstance(destination, dict) and self._needs_lookup(service):
             lookups = [verdict for verdict in map(self.policies.decide_dns, sources) if verdict.is_denied]
             if lookups:

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import pairwise
-from typing import NamedTuple
+from typing import NamedTuple, cast
 from weakref import WeakKeyDictionary
 
-from apiserver.client import key_of
+from apiserver.client import Object, key_of
 from apiserver.diagnosis.dependents import template_of
 from apiserver.diagnosis.kinds import (
     CREATORS,
@@ -24,6 +24,7 @@ from apiserver.diagnosis.named_services import find_named_services, list_texts
 from apiserver.diagnosis.verdicts import Obstacle, Severity
 from apiserver.objects import api
 from apiserver.objects.placement.network_policies import (
+    API_SERVER,
     DNS_PORT,
     Direction,
     Party,
@@ -31,6 +32,7 @@ from apiserver.objects.placement.network_policies import (
     Policies,
     Policy,
     Ports,
+    Route,
     Rule,
     find_target_port,
     list_served_ports,
@@ -40,6 +42,9 @@ from apiserver.objects.placement.services import is_headless
 
 DNS_PORTS = (DNS_PORT, 5353)
 """The DNS pods of OpenShift listen on port 5353."""
+
+
+WEBHOOK_KINDS = ("MutatingWebhookConfiguration", "ValidatingWebhookConfiguration")
 
 
 class _Workload(NamedTuple):
@@ -62,6 +67,12 @@ class _Application:
         built_in = [(kind, obj) for kind, obj in known if not is_custom(obj)]
         namespaces = {obj["metadata"]["name"]: obj for kind, obj in built_in if is_kind(obj, kind, NAMESPACE)}
         self.policies = Policies([obj for kind, obj in built_in if is_kind(obj, kind, NETWORK_POLICY)], namespaces.get)
+        self.webhooks = [
+            webhook
+            for kind, obj in built_in
+            if kind in WEBHOOK_KINDS
+            for webhook in cast(Object, obj).get("webhooks") or ()
+        ]
         self.workloads: list[_Workload] = []
         for kind, obj in built_in:
             if kind not in (*CREATORS, POD.name) or known.is_managed(obj):
@@ -88,7 +99,7 @@ _applications: WeakKeyDictionary[KnownObjects, _Application] = WeakKeyDictionary
 
 
 def check_policy_rules(known: KnownObjects, kind: str, obj: KubeObject) -> Iterator[Obstacle]:
-    """Warns about a NetworkPolicy that forgets DNS, has the port of a Service, or has two peers where one is meant."""
+    """Warns about a NetworkPolicy that forgets DNS or a webhook, has the port of a Service, or has two peers for one."""
     if not is_kind(obj, kind, NETWORK_POLICY):
         return
     if known not in _applications:
@@ -96,6 +107,7 @@ def check_policy_rules(known: KnownObjects, kind: str, obj: KubeObject) -> Itera
     application, policy = _applications[known], read_policy(obj)
     mistakes = [
         *_find_blocked_dns(application, policy),
+        *_find_blocked_webhooks(application, policy),
         *_find_service_ports(application, policy),
         *_find_split_peers(application, policy),
     ]
@@ -121,6 +133,31 @@ def _find_blocked_dns(application: _Application, policy: Policy) -> Iterator[_Mi
                 name = needed[0]["metadata"]["name"]
                 explanation = f"no egress rule allows port 53/UDP, so {party.name} cannot look up service/{name}"
                 yield _Mistake("it blocks DNS", explanation)
+                break
+
+
+def _find_blocked_webhooks(application: _Application, policy: Policy) -> Iterator[_Mistake]:
+    """Finds a webhook whose pods do not admit the API server. Its address is unknown, so any ipBlock counts."""
+    for party, template, services in application.workloads:
+        isolating = application.policies.list_isolating(party, "Ingress")
+        if not isolating or isolating[0].key != policy.key:  # one warning is enough for all of them
+            continue
+        for webhook in application.webhooks:
+            called = (webhook.get("clientConfig") or {}).get("service") or {}
+            entries = [
+                entry
+                for service in services
+                if key_of(service) == f"{called.get('namespace')}/{called.get('name')}"
+                for entry in service["spec"].get("ports") or ()
+                if entry["port"] == (called.get("port") or 443)
+            ]
+            port = find_target_port(entries[0], template["spec"]) if entries else None
+            if port and application.policies.decide(API_SERVER, Route(party, port)).is_denied:
+                explanation = (
+                    f"no ingress rule admits the API server to port {port} of {party.name}, which serves the webhook "
+                    f"{webhook['name']}; no selector matches the API server, so its calls from another node time out"
+                )
+                yield _Mistake("it blocks a webhook", explanation)
                 break
 
 

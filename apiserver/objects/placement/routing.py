@@ -180,10 +180,8 @@ def route_address(view: View, source: Source, address: str, port: int, protocol:
         if services:
             return route_service(view, source, services[0], address, port, protocol)
         return Routing(((address, port),))
-    for service in view.list_services_at(_name_port(port, protocol)):
-        for entry in service["spec"]["ports"]:
-            if (entry.get("nodePort"), entry["protocol"]) == (port, protocol):
-                return route_service(view, source, service, address, entry["port"], protocol)
+    if (found := find_node_port(view, port, protocol)) is not None:
+        return route_service(view, source, found[0], address, found[1], protocol)
     for pod in view.list_pods_at(_name_port(port, protocol, node)):
         for served in list_served_ports(pod["spec"]):
             is_on_address = served.get("hostIP") in (None, "", "0.0.0.0", "::", address)
@@ -218,6 +216,15 @@ def route_service(view: View, source: Source, service: api.Service, address: str
     if not endpoints:
         return Routing(obstacle=obstacle, service=service)
     return Routing(endpoints, service=service, affinity_s=served.affinity_s, serving=served.serving)
+
+
+def find_node_port(view: View, port: int, protocol: str) -> tuple[api.Service, int] | None:
+    """Returns the Service that has a node port, and the port of the Service that it stands for."""
+    for service in view.list_services_at(_name_port(port, protocol)):
+        for entry in service["spec"]["ports"]:
+            if (entry.get("nodePort"), entry["protocol"]) == (port, protocol):
+                return service, entry["port"]
+    return None
 
 
 def list_routes(view: View, policies: Policies, routing: Routing) -> list[Route]:

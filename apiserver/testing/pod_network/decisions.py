@@ -56,6 +56,7 @@ class Delivery(NamedTuple):
         destination: As in `Failure`.
         refusal: The cause if that port refuses the connection.
         relay: The host and the port to which the gateway relays the connection, or None.
+        warning: Why the connection would not arrive in every cluster, or "".
     """
 
     destination: str
@@ -63,6 +64,7 @@ class Delivery(NamedTuple):
     port: int
     refusal: str
     relay: Endpoint | None = None
+    warning: str = ""
 
 
 class Facts(NamedTuple):
@@ -119,7 +121,8 @@ class Decider:
             return Delivery(destination, facts.links[GATEWAY], RELAY_PORT, f"nothing listens at {url}", relay)
         if routing.builtin is not None:
             port = DNS_PORT if routing.builtin is Builtin.DNS else API_PORT
-            return Delivery(destination, facts.links[GATEWAY], port, f"{route.destination.name} is down")
+            refusal, warning = f"{route.destination.name} is down", str(verdict) if verdict.doubt else ""
+            return Delivery(destination, facts.links[GATEWAY], port, refusal, warning=warning)
         node, link = route.destination.node, facts.links.get(address)
         if node and facts.has_node_failed(node):
             return Failure(destination, explain_failed_node(self._name_host(address), node), Reaction.HANG)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 
 from apiserver.objects import api
@@ -20,6 +21,7 @@ class Link:
         searches: The search domains of the pod's resolver.
         is_down: Whether the node has failed. Then no packet passes.
         is_waiting: Whether the pod's last connection or lookup has failed.
+        on_warning: Gets the warning for a connection that only some clusters would allow.
     """
 
     def __init__(self, opened: PodLink, address: str, pod: api.Pod | None) -> None:
@@ -31,6 +33,7 @@ class Link:
         self.searches: list[str] = []
         self.is_down = False
         self.is_waiting = False
+        self.on_warning: Callable[[str], object] = lambda message: None
         self._hardware_address = build_hardware_address(address)
 
     @property

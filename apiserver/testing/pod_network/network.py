@@ -17,7 +17,7 @@ from apiserver.client import Informer, InformerFactory, is_finished, key_of
 from apiserver.errors import ORDINARY_ERRORS
 from apiserver.nodes.network_view import NetworkView
 from apiserver.objects import api
-from apiserver.objects.placement.network_policies import API_SERVER_KEY, Policies, list_addresses, list_slice_ports
+from apiserver.objects.placement.network_policies import API_SERVER_KEY, Policies, list_addresses, list_slice_endpoints
 from apiserver.objects.placement.routing import list_cluster_addresses
 from apiserver.sandbox.pod_link import NoLinkError, open_link
 from apiserver.sandbox.pod_link_init import GATEWAY
@@ -173,8 +173,8 @@ class PodNetwork:
 
         def read_policies() -> Policies:
             if self._policies is None:
-                api_ports = list_slice_ports(view.list_slices(API_SERVER_KEY))
-                self._policies = Policies(policies.store.objects(), namespaces.store.find, api_ports)
+                api_endpoints = list_slice_endpoints(view.list_slices(API_SERVER_KEY))
+                self._policies = Policies(policies.store.objects(), namespaces.store.find, api_endpoints)
             return self._policies
 
         def find_latest(pod: api.Pod) -> api.Pod:

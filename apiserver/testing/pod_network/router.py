@@ -146,6 +146,8 @@ class Router:
         name = "TCP" if protocol == TCP else "UDP"
         decision = self._decider.decide(client, address, port, name, self._clock.monotonic_s())
         if not isinstance(decision, Failure):
+            if decision.warning:
+                client.on_warning(decision.warning)
             if (leg := self.flows.add(protocol, client, ends, decision)) is not None:
                 return leg
             cause = f"the network has reached its limit of {MAX_FLOWS:,} open connections"

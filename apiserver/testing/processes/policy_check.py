@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, cast
 
 from apiserver.client import Object
 from apiserver.objects import api
-from apiserver.objects.placement.network_policies import API_SERVER_KEY, Policies, list_slice_ports
+from apiserver.objects.placement.network_policies import API_SERVER_KEY, Policies, Verdict, list_slice_endpoints
 from apiserver.objects.placement.services import service_key_of
 
 if TYPE_CHECKING:
@@ -21,21 +21,18 @@ ADVICE = "Allow egress to the ports 443 and 6443, without a selector."
 _POLICIES = "networkpolicies.networking.k8s.io"
 
 
-async def find_pod_denial(cluster: LocalBackend, namespace: str, pod_uids: Collection[str]) -> str:
-    """Explains why one of these pods cannot reach the API server; "" if all can. Raises the errors of the store."""
+async def judge_pods(cluster: LocalBackend, namespace: str, pod_uids: Collection[str]) -> list[Verdict]:
+    """Judges the connections of these pods to the API server. Raises the errors of the store."""
     await cluster.api_server.registry.catch_up()
     if not pod_uids or not (policies := await read_policies(cluster, namespace)):
-        return ""
-    for pod in await cluster.api_server.registry.list_cached("pods", namespace):
-        if pod["metadata"]["uid"] in pod_uids:
-            verdict = policies.decide_api_server(policies.describe_pod(cast(api.Pod, pod)))
-            if verdict.is_denied:
-                return f"the operator would not work in its pod: {verdict}. {ADVICE}"
-    return ""
+        return []
+    pods = await cluster.api_server.registry.list_cached("pods", namespace)
+    own = [cast(api.Pod, pod) for pod in pods if pod["metadata"]["uid"] in pod_uids]
+    return [policies.decide_api_server(policies.describe_pod(pod)) for pod in own]
 
 
 async def find_policy_warning(cluster: LocalBackend, deployment: Object | None) -> str:
-    """Returns a warning if the pods of the Deployment cannot reach the API server; otherwise ""."""
+    """Returns a warning if the pods of the Deployment may not reach the API server; otherwise ""."""
     if deployment is None:
         return ""
     await cluster.api_server.registry.catch_up()
@@ -43,9 +40,9 @@ async def find_policy_warning(cluster: LocalBackend, deployment: Object | None) 
     policies = await read_policies(cluster, namespace)
     party = policies.describe_template(f"deployment/{name}", namespace, deployment["spec"]["template"])
     verdict = policies.decide_api_server(party)
-    return (
-        f"The process reached the API server, but its pod would not: {verdict}. {ADVICE}" if verdict.is_denied else ""
-    )
+    if verdict.is_denied:
+        return f"The process reached the API server, but its pod would not: {verdict}. {ADVICE}"
+    return f"The process reached the API server, but {verdict}. {ADVICE}" if verdict.doubt else ""
 
 
 async def read_policies(cluster: LocalBackend, namespace: str) -> Policies:
@@ -53,5 +50,5 @@ async def read_policies(cluster: LocalBackend, namespace: str) -> Policies:
     registry = cluster.api_server.registry
     objects = await registry.list_cached(_POLICIES, namespace)
     slices = await registry.list_cached("endpointslices.discovery.k8s.io", "default") if objects else []
-    api_ports = list_slice_ports(each for each in slices if service_key_of(each) == API_SERVER_KEY)
-    return Policies(objects, lambda name: None, api_ports)
+    api_endpoints = list_slice_endpoints(each for each in slices if service_key_of(each) == API_SERVER_KEY)
+    return Policies(objects, lambda name: None, api_endpoints)

@@ -146,8 +146,8 @@ def test_the_api_server_is_no_pod_and_may_have_any_of_its_usual_ports(kube):
     outcomes = []
     for rule in rules:
         kube.apply(network_policy("db", "db", egress=[rule]))
-        outcomes.append(bool(kube.can_connect("pod/db", "service/kubernetes", 443)))
-    assert outcomes == [True, True, True, False, False]
+        outcomes.append(kube.can_connect("pod/db", "service/kubernetes", 443).outcome)
+    assert outcomes == ["partial", "partial", "allowed", "denied", "denied"]
 
 
 @pytest.mark.parametrize(

@@ -11,7 +11,7 @@ from tests.apiserver.testing.replicas import DEPLOYMENT, command, create_site, i
 from tests.helpers.builders import network_policy
 
 SEALED = network_policy("sealed", egress=[])
-TO_API_SERVER = network_policy("api-server", "operator", egress=[{"ports": [{"port": 6443}]}])
+TO_API_SERVER = network_policy("api-server", "operator", egress=[{"ports": [{"port": 443}, {"port": 6443}]}])
 DENIAL = "no egress rule of the NetworkPolicy default/sealed allows pod/operator-.* to connect to the API server"
 
 

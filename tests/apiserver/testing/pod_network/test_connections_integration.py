@@ -199,3 +199,14 @@ def test_a_reset_leaves_no_descriptor():
             cluster.reset()
             left.append(list_descriptors())
     assert "net" not in left[0] and left[0] == left[1]
+
+
+def test_a_rule_for_one_port_of_the_api_server_gives_a_warning_and_keeps_the_connection(kube):
+    start_client(kube)
+    replicas.install(kube)
+    kube.apply(network_policy("out", egress=[{"ports": [{"port": 443}]}]))
+    version = [find_binary("kubectl"), "get", "--raw", "/version"]
+    with pytest.warns(UserWarning, match="pod/client to connect to the API server only in some clusters"):
+        assert kube.exec("client", version, timeout_s=WAIT_S).returncode == 0
+    with pytest.warns(Warning, match="no rule has port 6443"), kube.run_operator(replicas.command(), timeout_s=WAIT_S):
+        pass

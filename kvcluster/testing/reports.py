@@ -73,14 +73,14 @@ def _hide_own_frames(error: BaseException) -> bool:
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[None]
 ) -> Generator[None, pytest.TestReport, pytest.TestReport]:
-    """Adds sections about its clusters to the report of a failed test."""
+    """Adds sections about its clusters to the report of a test that has failed, or one of whose fixtures has."""
     sections = item.stash.get(SECTIONS, {})
     if sections and call.excinfo is not None and not item.config.getoption("fulltrace", False):
         _hide_frames(call.excinfo.value)
     report = yield
     if sections and report.when == "teardown":
         del item.stash[SECTIONS]  # pytest keeps all items, which would keep their clusters in memory
-    if sections and report.when == "call" and report.failed and call.excinfo is not None:
+    if sections and report.when != "teardown" and report.failed and call.excinfo is not None:
         source = read_source(getattr(item, "obj", None))
         failure = Failure(call.excinfo.value, source, is_verbose(item.config))
         for title, describe in sections.items():

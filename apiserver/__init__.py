@@ -28,6 +28,7 @@ lazy from apiserver.explore.results import ExplorationError, ExplorationInterrup
 lazy from apiserver.load.client import ClientLoad, assert_sustained, run_client_load, sweep_client_load
 lazy from apiserver.real_nodes.runtimes.cri import ArchiveError, BuildError, add_bare_image, build_image
 lazy from apiserver.sandbox.host_token import ExposedTokenError
+lazy from apiserver.scheduler.placement import Placement
 lazy from apiserver.server import Credentials, User
 lazy from apiserver.server.fault_injection import LoggedRequest
 lazy from apiserver.server.fault_injection.matching import FaultMatch, Match
@@ -94,6 +95,7 @@ __all__ = [
     "ObjectCommands",
     "Operator",
     "OperatorStartError",
+    "Placement",
     "Pods",
     "Requests",
     "Rule",

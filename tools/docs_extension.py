@@ -45,6 +45,7 @@ INTERNAL = (
     "kvcluster.client.remote.RemoteClient.__init__",
     "kvcluster.client.sync.SyncClient.__init__",
     "kvcluster.client.sync.SyncNamespaced.__init__",
+    "apiserver.scheduler.scheduler.Scheduler.explain_decision",
     "kvcluster.client.mirror.Mirror.__init__",
     "kvcluster.client.sync_mirror.SyncMirror.__init__",
     "kvcluster.cluster.in_process.aio.AsyncCluster.clock",

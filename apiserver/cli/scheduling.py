@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import sys
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
@@ -11,6 +12,7 @@ from apiserver.cli.clients import LostLeadershipError, read_server_features, run
 from apiserver.cli.options import SchedulerOptions
 from apiserver.cli.running import fail
 from apiserver.client import Client
+from apiserver.cluster.control import SchedulerControl, serve_control
 from apiserver.features import DEFAULT_VERSION, RELEASES, KubernetesVersion, find_features, using_features
 from apiserver.objects.meta import load_config_file
 from apiserver.scheduler import PluginError, Scheduler, SchedulerConfig, check_config, parse_config
@@ -64,7 +66,13 @@ def _read_config_file(file: Path) -> Any:
 
 
 def run_scheduler(
-    kubeconfig: Path, options: SchedulerOptions, log_level: str, *, leader_elect: bool = False, feature_gates: str = ""
+    kubeconfig: Path,
+    options: SchedulerOptions,
+    log_level: str,
+    *,
+    leader_elect: bool = False,
+    feature_gates: str = "",
+    control_socket: Path | None = None,
 ) -> int:
     async def start(client: Client) -> None:
         # Mistakes are reported without waiting for the server. The oldest version rejects the least, and the scheduler
@@ -72,7 +80,11 @@ def run_scheduler(
         config = load_scheduler_config(options, min(RELEASES))
         features = await read_server_features(client, feature_gates)
         scheduler = Scheduler(client, config, version=features.version, feature_gates=features.overrides)
-        await run_with_leader_election(client, config.lease_name, leader_elect, scheduler.run, config.lease_namespace)
+        control = SchedulerControl(scheduler.explain_decision)
+        async with serve_control(control_socket, control) if control_socket else nullcontext():
+            await run_with_leader_election(
+                client, config.lease_name, leader_elect, scheduler.run, config.lease_namespace
+            )
 
     return run_client(kubeconfig, log_level, "kube-scheduler/kvcluster", start, PluginError, LostLeadershipError)
 

@@ -9,6 +9,7 @@
     GET  /kvcluster/assumptions              what the nodes have assumed (`Assumptions.to_json`)
     GET  /kvcluster/components               {NAME: "running" or "paused"} for those that are alive; only the supervisor
                                              of a multi-process cluster serves it, for the ComponentStatuses
+    GET  /kvcluster/decisions/UID[/NODE]     the scheduler's `Explanation` for the pod with that UID
     POST /kvcluster/NAME/kill|pause|start    NAME: "scheduler", "controllers", a store member, a node, or a device of
                                              a simulated node, such as "node-0/gpu-3". "leader" and "follower" are
                                              store members, and the response has the member's name
@@ -20,7 +21,7 @@ passes its requests for the clock and for failed nodes to the same Control.
 
 Each type of cluster has its own Control. In a multi-process cluster, requests are forwarded over Unix sockets:
 
-    API server ──▶ supervisor process ──▶ node process
+    API server ──▶ supervisor process ──▶ node process, scheduler process
 """
 
 from __future__ import annotations
@@ -31,7 +32,8 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequenc
 from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NoReturn
+from typing import TYPE_CHECKING, Any, NoReturn, cast
+from urllib.parse import quote
 
 from apiserver.errors import StatusError, bad_request, method_not_allowed, no_such_resource, service_unavailable
 from apiserver.nodes.reports.assumptions import AssumptionRecord, Assumptions
@@ -59,17 +61,19 @@ if TYPE_CHECKING:
     from apiserver.cluster.components import Components
     from apiserver.cluster.hooks import RealNodes
     from apiserver.nodes.simulated import Fleet
+    from apiserver.scheduler.placement import Explanation
     from kvcluster import AsyncCluster
 
 COMPONENTS = ("scheduler", "controllers")
 VERBS = ("kill", "pause", "start")
 SUPERVISOR_TIMEOUT_S = 10.0
-"""How long a ComponentStatus waits for the supervisor. kube-apiserver's probe waits as long for a TLS handshake."""
+"""How long a query waits for another process. kube-apiserver's probe waits as long for a TLS handshake."""
 _DOWN_STATES = {"kill": "was killed", "pause": "is paused"}
 _JSON = {"Content-Type": "application/json"}
 _URL = "http://cluster"
 
 Changes = Mapping[str, Callable[[str], Awaitable[object] | None]]
+ExplainDecision = Callable[[str, str], "Explanation"]
 
 
 class Control(ABC):
@@ -108,6 +112,8 @@ class Control(ABC):
                 result = (await self.read_assumptions()).to_json()
             case ["components"] if request.method == "GET":
                 result = self.find_alive()
+            case ["decisions", uid, *node_name] if request.method == "GET":
+                result = dict(await self.explain_decision(uid, "/".join(node_name)))
             case ["advance"] if request.method == "POST":
                 arguments = decode_json(request.body or b"{}").obj
                 if not arguments:
@@ -140,6 +146,10 @@ class Control(ABC):
     async def read_assumptions(self) -> Assumptions:
         """Returns what the cluster's nodes have assumed. Raises NotFound if it does not manage the nodes."""
         raise no_such_resource()
+
+    async def explain_decision(self, uid: str, node_name: str) -> Explanation:
+        """Returns what the scheduler knows of a pod. Raises ServiceUnavailable if its process does not respond."""
+        return {}
 
     def find_alive(self) -> dict[str, str]:
         """Returns "running" or "paused" for each component's process. Raises NotFound if it supervises no processes."""
@@ -197,6 +207,7 @@ class LocalControl(Control):
         clock: The virtual clock; None with the real clock.
         find_nodes: Returns the currently running nodes, or None if there are none.
         assumptions: What the nodes have assumed.
+        explain_decision: Asks the scheduler.
     """
 
     def __init__(
@@ -207,8 +218,10 @@ class LocalControl(Control):
         components: Components,
         find_nodes: Callable[[], Fleet | RealNodes | None],
         assumptions: AssumptionRecord,
+        explain_decision: ExplainDecision,
     ) -> None:
         super().__init__(clock)
+        self._explain_decision = explain_decision
         self._assumptions = assumptions
         self._members = members
         self._store = store
@@ -220,6 +233,9 @@ class LocalControl(Control):
 
     async def read_assumptions(self) -> Assumptions:
         return self._assumptions.read()
+
+    async def explain_decision(self, uid: str, node_name: str) -> Explanation:
+        return self._explain_decision(uid, node_name)
 
     async def change(self, name: str, verb: str) -> None:
         store, running = self._store, self._components
@@ -278,6 +294,25 @@ class NodeControl(Control):
             raise LookupError(f"the cluster runs no nodes, and {name} is not one of its other components")
 
 
+class SchedulerControl(Control):
+    """Read-only control of a scheduler's process."""
+
+    can_change = False
+
+    def __init__(self, explain_decision: ExplainDecision) -> None:
+        super().__init__()
+        self._explain_decision = explain_decision
+
+    async def members(self) -> Sequence[MemberStatus]:
+        return ()
+
+    async def explain_decision(self, uid: str, node_name: str) -> Explanation:
+        return self._explain_decision(uid, node_name)
+
+    async def change(self, name: str, verb: str) -> None:
+        raise LookupError(f"the scheduler has no component {name}")
+
+
 def _reject_advance(**_: object) -> NoReturn:
     raise ValueError("this cluster runs on the real clock; start it with --time manual")
 
@@ -323,7 +358,20 @@ async def forward_request(socket: Path, request: Request, _: Serve | None = None
 
 async def request_components(socket: Path) -> Mapping[str, str]:
     """Returns `Control.find_alive` of the supervisor that listens on a Unix socket. Raises ServiceUnavailable."""
-    request = Request("GET", "/kvcluster/components", {}, {}, b"", LOOPBACK_USER)
+    return await _get_from_process(socket, "/kvcluster/components")
+
+
+async def request_decision(socket: Path, uid: str, node_name: str) -> Explanation:
+    """Returns `Control.explain_decision` of the scheduler that listens on a Unix socket. Raises ServiceUnavailable."""
+    return cast("Explanation", await _get_from_process(socket, build_decision_path(uid, node_name)))
+
+
+def build_decision_path(uid: str, node_name: str) -> str:
+    return f"/kvcluster/decisions/{quote(uid)}/{quote(node_name)}"
+
+
+async def _get_from_process(socket: Path, path: str) -> dict[str, Any]:
+    request = Request("GET", path, {}, {}, b"", LOOPBACK_USER)
     try:
         async with asyncio.timeout(SUPERVISOR_TIMEOUT_S):
             response = await forward_request(socket, request)

@@ -169,4 +169,5 @@ class ControlPlane:
             self.supervisor,
             lambda: self.nodes,
             self.builtin.assumptions,
+            self.builtin.explain_decision,
         )

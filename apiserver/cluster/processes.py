@@ -25,7 +25,7 @@ from functools import partial
 from pathlib import Path
 
 from apiserver.client import Client, HttpTransport, ServerUnreachableError, load_kubeconfig
-from apiserver.cluster.control import COMPONENTS, Control, apply_verb, forward_request, serve_control
+from apiserver.cluster.control import COMPONENTS, Control, apply_verb, forward_request, request_decision, serve_control
 from apiserver.cluster.data_version import CERT_DIR, NODES_DIR, record_version
 from apiserver.cluster.runtimes import add_implied_controllers, check_cloud, check_runtime, parse_extra_mounts
 from apiserver.cluster.store_access import HOST, StoreAccess
@@ -36,6 +36,7 @@ from apiserver.errors import ORDINARY_ERRORS, StatusError, UnusableHostError
 from apiserver.nodes.reports.assumptions import Assumptions
 from apiserver.nodes.simulated import DeviceSource
 from apiserver.objects.meta import decode_json
+from apiserver.scheduler.placement import Explanation
 from apiserver.server import Credentials
 from apiserver.server.auth import LOOPBACK_USER
 from apiserver.server.http import Request
@@ -244,7 +245,7 @@ class SupervisedCluster:
             )
             self._tasks.start(self._wait_exited(server), "supervision of the API server")
             if self._scheduler_args is not None:
-                self._supervise("scheduler", *self._scheduler_args)
+                self._supervise("scheduler", *self._scheduler_args, f"--control-socket={self._socket('scheduler')}")
             delays = f"--delays={self._server.delays}"
             if self._controllers:
                 flags = f"--controllers={self._controllers}", f"--cloud={self._cloud}", delays
@@ -425,6 +426,10 @@ class SupervisedCluster:
             return assumptions._replace(gap="the process of the nodes was restarted, and lost its earlier record")
         return assumptions
 
+    async def explain_decision(self, uid: str, node_name: str) -> Explanation:
+        """Asks the process of the scheduler. Raises ServiceUnavailable if that process does not respond."""
+        return {} if self._scheduler_args is None else await request_decision(self._socket("scheduler"), uid, node_name)
+
     def pid_of(self, name: str) -> int:
         """Returns the PID of "apiserver", "scheduler", "controllers", "nodes", or a store member (m0, m1, m2).
 
@@ -545,6 +550,9 @@ class ProcessControl(Control):
 
     async def read_assumptions(self) -> Assumptions:
         return await self._cluster.read_assumptions()
+
+    async def explain_decision(self, uid: str, node_name: str) -> Explanation:
+        return await self._cluster.explain_decision(uid, node_name)
 
     def find_alive(self) -> dict[str, str]:
         """Looks at the processes, so that it also sees the effects of signals that the user has sent."""

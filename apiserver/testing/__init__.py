@@ -31,6 +31,7 @@ operator/         runs an operator as a process, in the place of its pod
 failures/         the messages and the report of a failed test
 states            the states that `wait` accepts
 waiting           waits until applied workloads have their pods
+placements        finds the pod that `placement` explains
 pod_logs          chooses a container, and reads its log
 node_handles      nodes and devices, as asynchronous and as blocking objects
 pod_handles       the same for selections of pods, and their rules

@@ -83,6 +83,11 @@ def _read_store_url(kube: LocalCluster) -> None:
         _ = kube.store_url
 
 
+def _explain_placement(kube: LocalCluster) -> None:
+    kube.apply(pod("placed"))
+    kube.placement("pod/placed")
+
+
 def _run_operator(kube: LocalCluster) -> None:
     """With a Deployment, it also turns on RBAC and opens a TLS port."""
     kube.install(installation())
@@ -129,6 +134,7 @@ RECORDS: Records = {
     LocalCluster.set_baseline: no_fault(),
     LocalCluster.reset: no_fault(),
     LocalCluster.route_service: no_fault({"name": "default/guard", "url": "http://127.0.0.1:1"}),
+    LocalCluster.placement: no_fault({"pod": "pod/placed"}, use=_explain_placement),
     LocalCluster.can_connect: no_fault({"source": "192.0.2.1", "destination": "192.0.2.2", "port": 80}),
     LocalCluster.run_operator: no_fault({"command": ["true"]}, use=_run_operator),
     LocalCluster.install_webhooks: no_fault(use=_install_webhook),

@@ -66,6 +66,7 @@ class NodeIndex:
         self._nodes: list[NodeInfo] = []  # by slot; a free slot still has its last node
         self._free_slots: list[int] = []
         self._zone_order: list[int] = []
+        self._names: tuple[str, ...] = ()
 
     def node_at(self, slot: int) -> NodeInfo:
         return self._nodes[slot]
@@ -84,6 +85,15 @@ class NodeIndex:
         """Returns the set with only this node. It is empty if there is no such node."""
         slot = self.slots.get(name)
         return 0 if slot is None else 1 << slot
+
+    def list_names(self) -> tuple[str, ...]:
+        """Returns the name of the node in each slot, or "" for a free slot. It is one object until the nodes change."""
+        if not self._names:
+            names = [""] * len(self._nodes)
+            for name, slot in self.slots.items():
+                names[slot] = name
+            self._names = tuple(names)
+        return self._names
 
     def in_zone_order(self) -> list[int]:
         """Returns the slots of all nodes: the first node of each zone, then the second of each, and so on.
@@ -111,6 +121,7 @@ class NodeIndex:
             self._nodes.append(node)
             self.usage.append(usage_of(node))
         self.slots[node.name] = slot
+        self._names = ()
         bit = 1 << slot
         self.all |= bit
         self._add_labels(node, bit)
@@ -121,6 +132,7 @@ class NodeIndex:
     def remove(self, name: str) -> int:
         """Removes a node, and returns the slot that it had."""
         slot = self.slots.pop(name)
+        self._names = ()
         node = self._nodes[slot]
         self._free_slots.append(slot)
         bit = 1 << slot

@@ -36,6 +36,7 @@ from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.cycle.equivalence import Equivalence
 from apiserver.scheduler.cycle.plugin_table import CachedPlugin, FilterSources, PluginTable
 from apiserver.scheduler.cycle.uncached_plugins import UncachedFilter, run_pre_filters, run_scores
+from apiserver.scheduler.decisions import Decision
 from apiserver.scheduler.framework import Code, CycleState, Status
 from apiserver.scheduler.node_to_status import NodeToStatus, Nomination
 from apiserver.scheduler.runtime.plugin_calls import PluginFailure, call_plugin, check_nomination, rejection_of
@@ -84,6 +85,8 @@ class ScheduleResult(NamedTuple):
     queueing_hints: tuple[str, ...] = ()
     # The equivalence key that the pod has when its volumes matter (equivalence.py).
     narrow_key: Hashable = None
+    # What the filters and scores have found. None if they have not run.
+    record: Decision | None = None
 
 
 def _count_rules(pod: PodInfo) -> int:
@@ -235,15 +238,19 @@ class SchedulingCycle:
         self._last_attempt = attempt
         self._sample_start = (self._sample_start + attempt.sampled) % len(nodes)
         if not attempt.feasible:
-            return self._reject(attempt, pod)
+            return self._reject(attempt, pod)._replace(record=self._record(attempt, ""))
         index = self._cache.index
         nominated = self._cache.nominated_node(pod.key)
         if attempt.feasible & index.set_of(nominated):
-            return ScheduleResult(nominated, attempt.state)
+            return ScheduleResult(nominated, attempt.state, record=self._record(attempt, nominated))
         attempt.scores = self._score(attempt, pod)
         best = find_best(attempt.feasible, attempt.scores.values())
         slot = nth_slot(best, self._pick(best.bit_count()))
-        return ScheduleResult(index.node_at(slot).name, attempt.state)
+        chosen = index.node_at(slot).name
+        return ScheduleResult(chosen, attempt.state, record=self._record(attempt, chosen))
+
+    def _record(self, attempt: Attempt, node_name: str) -> Decision:
+        return Decision(node_name, self._cache.index.list_names(), attempt.feasible, attempt.rejected, attempt.scores)
 
     def explain(self, pod: PodInfo, node_name: str, runners_up: int = RUNNERS_UP) -> dict[str, dict[str, int]]:
         """Returns the weighted scores by plugin for the node that was just chosen, and for the best other nodes, best first.

@@ -12,6 +12,7 @@ from apiserver.scheduler.api_calls.reports import FailureReport, Reporter
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 from apiserver.scheduler.config.config import SchedulerConfig
 from apiserver.scheduler.cycle.cycle import ScheduleResult
+from apiserver.scheduler.decisions import Decision
 from apiserver.scheduler.framework import SUCCESS, Status, error
 from apiserver.scheduler.profile_builder import build_profiles
 from apiserver.scheduler.queue.queue import QueuedPod
@@ -42,11 +43,12 @@ class Outcome:
         rejection: The result of its last attempt that failed.
         waits_for: The plugins that held it in `permit` during its current attempt.
         scores: The weighted scores of its last chosen node and the runners-up, by node and plugin.
+        why: The explanation of that choice.
         victims: The pods that it has preempted.
         devices: The devices of its ResourceClaims, as "pool/device".
     """
 
-    __slots__ = ("key", "node_name", "rejection", "waits_for", "scores", "victims", "devices")
+    __slots__ = ("key", "node_name", "rejection", "waits_for", "scores", "why", "victims", "devices")
 
     def __init__(self, key: PodKey) -> None:
         self.key = key
@@ -54,6 +56,7 @@ class Outcome:
         self.rejection: ScheduleResult | None = None
         self.waits_for: Collection[str] = ()
         self.scores: dict[str, dict[str, int]] = {}
+        self.why = ""
         self.victims: list[PodKey] = []
         self.devices: tuple[str, ...] = ()
 
@@ -148,6 +151,11 @@ class SimulatedScheduler(Scheduler):
             with suppress(PluginFailure):  # a nominated node is scored only for this explanation
                 outcome.scores |= cycle.explain(info, decision.node_name)
         return decision
+
+    def _remember(self, info: PodInfo, decision: Decision) -> None:
+        """Explains the decision at once, because a simulation must not forget any."""
+        if decision.node:
+            self.find_outcome(info.key).why = decision.explain()
 
     def _reserve(self, profile: SchedulingProfile, decision: ScheduleResult, info: PodInfo) -> Reservation:
         reservation = super()._reserve(profile, decision, info)

@@ -17,7 +17,7 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from contextvars import copy_context
 from copy import deepcopy
-from typing import Any, Literal, NamedTuple, cast
+from typing import Any, Literal, cast
 
 from apiserver.client import resource_name
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
@@ -28,6 +28,7 @@ from apiserver.objects.placement.volumes import pvc_name_of
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 from apiserver.scheduler.config.config import SchedulerConfig
+from apiserver.scheduler.placement import Placement
 from apiserver.scheduler.plugins import DynamicResources
 from apiserver.scheduler.plugins.default_preemption import is_terminating_victim
 from apiserver.scheduler.runtime.plugin_calls import PluginFailure
@@ -42,24 +43,6 @@ STEP_S = 10.0
 """The virtual seconds after which a simulation checks whether it is over. It is the default maximum backoff."""
 MAX_WAIT_S = 86_400.0
 """A longer timeout of a Permit plugin counts as no timeout, because a plugin's timers run throughout the wait."""
-
-
-class Placement(NamedTuple):
-    """The simulated decision for one pod.
-
-    Attributes:
-        pod: The pod, as "namespace/name".
-        node: The chosen node, or "" if the pod is unschedulable.
-        why: A human-readable explanation.
-        scores: The weighted scores of the chosen node and the runners-up, by node and plugin.
-        devices: The devices allocated to the pod's ResourceClaims, as "pool/device".
-    """
-
-    pod: str
-    node: str
-    why: str
-    scores: dict[str, dict[str, int]]
-    devices: tuple[str, ...] = ()
 
 
 class Simulation:
@@ -267,11 +250,7 @@ class Simulation:
     def _build_placement(self, outcome: Outcome) -> Placement:
         if not outcome.node_name:
             return Placement(self._name(outcome.key), "", self._explain_pending(outcome), {})
-        if outcome.victims:
-            why = f"preempted {', '.join(map(self._name, outcome.victims))}"
-        else:
-            others = dict(outcome.scores)
-            why = _compare(others.pop(outcome.node_name), others)
+        why = f"preempted {', '.join(map(self._name, outcome.victims))}" if outcome.victims else outcome.why
         return Placement(self._name(outcome.key), outcome.node_name, why, outcome.scores, outcome.devices)
 
     def _explain_pending(self, outcome: Outcome) -> str:
@@ -323,19 +302,6 @@ def simulate(
 def _cancel_from_another_thread(task: asyncio.Task[Any]) -> None:
     with suppress(RuntimeError):  # the simulation has ended meanwhile, and closed its loop
         task.get_loop().call_soon_threadsafe(task.cancel)
-
-
-def _compare(chosen: dict[str, int], others: dict[str, dict[str, int]]) -> str:
-    """Describes why the chosen node is better than the next best one."""
-    if not others:
-        return "the only node that fits"
-    name, next_best = next(iter(others.items()))
-    differences = {plugin: score - next_best.get(plugin, 0) for plugin, score in chosen.items()}
-    if not sum(differences.values()):
-        return f"as good as {name}"
-    largest_first = sorted(differences.items(), key=lambda difference: -difference[1])
-    changes = [f"{plugin} {change:+}" for plugin, change in largest_first if change]
-    return f"better than {name}: {', '.join(changes)}"
 
 
 def _without_pvcs(pod: api.Pod) -> api.Pod:

@@ -355,4 +355,4 @@ def test_a_simulation_explains_a_decision_with_the_scores_that_made_it():
             return self.remaining.pop()
 
     [placement] = simulate(make_nodes(2), [make_pod("web")], SchedulerConfig(plugins=[Countdown]))
-    assert placement.why == "better than n0: Countdown +100"
+    assert placement.why == "without Countdown, n0 would have been as good"

@@ -35,7 +35,7 @@ def test_each_placement_has_a_reason():
     placements = {each.pod: (each.node, each.why) for each in simulate(nodes, pods)}
     assert placements["default/a"][0] == "large"
     assert placements["default/a"][1].startswith("better than small: NodeResourcesFit +")
-    assert placements["default/b"] == ("large", "the only node that fits")
+    assert placements["default/b"] == ("large", "the only node that fits; NodeResourcesFit rejected small")
     assert placements["default/d"] == ("", "blocked by scheduling gates")
     assert "default/c" not in placements, "a pod that has a node was placed again"
 
@@ -54,7 +54,7 @@ def test_victims_are_placed_again():
     found = [(each.pod, each.node, each.why) for each in simulation.run()]
     assert found == [
         ("default/high", "one", "preempted default/low"),
-        ("default/low", "m", "the only node that fits"),
+        ("default/low", "m", "the only node that fits; NodeResourcesFit rejected one"),
     ]
 
 

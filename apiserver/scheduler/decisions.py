@@ -30,6 +30,8 @@ class Decision(NamedTuple):
         feasible: The nodes on which the pod fits.
         rejected: The nodes that a filter has rejected, by status.
         scores: For each plugin, the feasible nodes by their weighted score. None if the nodes were not scored.
+        best: The nodes with the highest sum of scores, if the nodes were scored.
+        chosen: The one among them that was chosen.
     """
 
     node: str
@@ -37,6 +39,8 @@ class Decision(NamedTuple):
     feasible: NodeSet
     rejected: Mapping[Status, NodeSet]
     scores: Mapping[str, Mapping[int, NodeSet]] | None
+    best: NodeSet
+    chosen: NodeSet
 
     def explain(self) -> str:
         """Says which plugin has decided for the chosen node, and which filters have rejected other nodes."""
@@ -85,9 +89,9 @@ class Decision(NamedTuple):
             return ["it was nominated for this node"]
 
         # Only a plugin that tells the nodes apart can have decided. Each one is left out in turn.
-        chosen = 1 << self.names.index(self.node)
+        chosen = self.chosen
         rankings = {plugin: by_score for plugin, by_score in self.scores.items() if len(by_score) > 1}
-        best = find_best(self.feasible, rankings.values())
+        best = self.best
         decisive, tie_breaking = [], []
         for plugin in rankings:
             winners = find_best(self.feasible, [by_score for other, by_score in rankings.items() if other != plugin])
@@ -131,7 +135,7 @@ class DecisionLog:
 
     def add(self, uid: str, decision: Decision) -> None:
         scores = decision.scores or {}
-        sets = 1 + len(decision.rejected) + sum(map(len, scores.values()))
+        sets = 3 + len(decision.rejected) + sum(map(len, scores.values()))
         size_bytes = (3 + len(scores)) * PARTITION_BYTES + sets * (SET_BYTES + len(decision.names) // 8)
         if decision.names is not self._last_names:  # decisions share them until a node is added or removed
             self._last_names = decision.names

@@ -11,7 +11,7 @@ driver, etcd/                  the interface of a protocol, and the driver for e
 channels/                      gRPC channels, auth tokens and reconnects
 worker, workers                worker processes
 pacer, outage_rule             when an operation is due, and when a client gives up
-permissions, leader            a check before the run; --target-leader
+permissions, clusters, leader  two checks before the run; --target-leader
 recorder, backlog              latencies and errors; the growth of latency
 host/, clocks, server_metrics  the host's CPUs, the offsets between hosts, and the servers' /metrics
 result, measurements, records  the merged result, its components, and its JSON

@@ -26,6 +26,7 @@ from typing import Any
 from kvcluster import __version__
 from kvcluster.bench.channels.connections import LoadError
 from kvcluster.bench.clocks import ClockOffset, ClockSample, estimate_offset
+from kvcluster.bench.clusters import check_one_cluster
 from kvcluster.bench.driver import make_tasks
 from kvcluster.bench.engine.preparation import prepared
 from kvcluster.bench.leader import target_leader
@@ -219,6 +220,7 @@ async def run_on_dask(
         await _check_installations(client, addresses)
         plan = replace(plan, clock="time")
         clock_offset = await _measure_clock_offset(client.run_on_scheduler)
+        await check_one_cluster(plan)
         plan = await stack.enter_async_context(prepared(await target_leader(plan)))
         name = f"kvcluster-bench-{uuid.uuid4().hex}"
         messages = await Queue(f"{name}-out", client=client)

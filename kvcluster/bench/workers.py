@@ -27,6 +27,7 @@ from typing import Any, NamedTuple
 
 from kvcluster.bench.channels.connections import LoadError
 from kvcluster.bench.clocks import SAME_CLOCK, ClockOffset
+from kvcluster.bench.clusters import check_one_cluster
 from kvcluster.bench.driver import make_tasks
 from kvcluster.bench.engine.preparation import DRIVERS, prepared
 from kvcluster.bench.host.environment import describe_host, find_server_version, metrics_sources
@@ -41,6 +42,7 @@ from kvcluster.bench.worker import run_worker
 from kvcluster.bench.workload import clock_of
 from kvcluster.bench.workloads import count_processes
 from kvcluster.support.concurrency.event_loop import new_fastest_loop
+from kvcluster.support.concurrency.tasks import Nursery
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.predicates import check_callback
 from kvcluster.support.process.gc_tuning import GcTuner
@@ -112,8 +114,27 @@ async def run_plan(plan: Plan, on_progress: OnProgress | None = None, *, stop: a
         TypeError: `on_progress` has other parameters, or is defined with `async def`.
     """
     check_callback("on_progress", on_progress, ["progress"], is_optional=True)
+    return await _run_locally(plan, on_progress, stop)
+
+
+async def run_side_by_side(plans: Sequence[Plan], stop: asyncio.Event) -> list[Result]:
+    """Runs load tests that all begin to measure at the same moment, and reports the CPU time of each one's servers.
+
+    Raises:
+        LoadError: One of them cannot start. The others are then cancelled.
+    """
+    start = asyncio.Barrier(len(plans))
+    async with Nursery(expected=STORE_ERRORS) as nursery:
+        runs = [nursery.start(_run_locally(plan, None, stop, start), "side of a load test") for plan in plans]
+    return [run.result() for run in runs]
+
+
+async def _run_locally(
+    plan: Plan, on_progress: OnProgress | None, stop: asyncio.Event | None, start: asyncio.Barrier | None = None
+) -> Result:
+    await check_one_cluster(plan)
     async with prepared(await target_leader(plan)) as prepared_plan:
-        run = BenchRun(prepared_plan, on_progress or (lambda progress: None), stop)
+        run = BenchRun(prepared_plan, on_progress or (lambda progress: None), stop, start=start)
         workers: list[_ProcessWorker] = []
         with contextlib.ExitStack() as started:
             for index in range(count_processes(plan)):
@@ -173,6 +194,7 @@ class BenchRun:
         stop: Ends the run early.
         lead_s: The delay between "go" and the start.
         clock_offset: The offset of this host from the clock of the workers.
+        start: Where the run waits for others that are compared with it.
     """
 
     def __init__(
@@ -183,7 +205,9 @@ class BenchRun:
         *,
         lead_s: float = LEAD_S,
         clock_offset: ClockOffset = SAME_CLOCK,
+        start: asyncio.Barrier | None = None,
     ) -> None:
+        self._start = start
         self._plan = plan
         self._on_progress = on_progress
         self._stop = stop or asyncio.Event()
@@ -233,7 +257,11 @@ class BenchRun:
         host = None
         async with metrics_sources(plan) as sources, MetricsScraper(sources) as scraper:
             if pids := [worker.pid for worker in self._workers if worker.pid is not None]:
-                host, self._usage = describe_host(), await asyncio.to_thread(CpuUsage, plan.server_pids, pids)
+                host = describe_host()
+                self._usage = await asyncio.to_thread(CpuUsage, plan.server_pids, pids, self._start is not None)
+            if self._start is not None and self._usage is not None:
+                await self._start.wait()
+                self._usage.begin()
             await self._measure()
         if host is not None and self._usage is not None:
             host = replace(self._usage.add_to(host), load=host.load + describe_host().load)

@@ -247,10 +247,11 @@ class SchedulingCycle:
         best = find_best(attempt.feasible, attempt.scores.values())
         slot = nth_slot(best, self._pick(best.bit_count()))
         chosen = index.node_at(slot).name
-        return ScheduleResult(chosen, attempt.state, record=self._record(attempt, chosen))
+        return ScheduleResult(chosen, attempt.state, record=self._record(attempt, chosen, best, 1 << slot))
 
-    def _record(self, attempt: Attempt, node_name: str) -> Decision:
-        return Decision(node_name, self._cache.index.list_names(), attempt.feasible, attempt.rejected, attempt.scores)
+    def _record(self, attempt: Attempt, node_name: str, best: NodeSet = 0, chosen: NodeSet = 0) -> Decision:
+        names = self._cache.index.list_names()
+        return Decision(node_name, names, attempt.feasible, attempt.rejected, attempt.scores, best, chosen)
 
     def explain(self, pod: PodInfo, node_name: str, runners_up: int = RUNNERS_UP) -> dict[str, dict[str, int]]:
         """Returns the weighted scores by plugin for the node that was just chosen, and for the best other nodes, best first.

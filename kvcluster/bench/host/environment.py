@@ -53,7 +53,7 @@ async def metrics_sources(plan: Plan) -> AsyncIterator[dict[str, ReadMetrics]]:
     if not plan.server_metrics:
         yield {}
     elif plan.workload == "kube-watch":
-        async with _open_api_server_readers(plan, "/metrics") as readers:
+        async with open_api_server_readers(plan, "/metrics") as readers:
             yield readers
     else:
         yield etcd_sources(plan)
@@ -73,7 +73,7 @@ async def _store_version(plan: Plan) -> str:
 
 
 async def _kubernetes_version(plan: Plan) -> str:
-    async with _open_api_server_readers(plan, "/version") as readers:
+    async with open_api_server_readers(plan, "/version") as readers:
         text = await next(iter(readers.values()))()
     try:
         return str(json.loads(text)["gitVersion"])
@@ -81,7 +81,7 @@ async def _kubernetes_version(plan: Plan) -> str:
         return ""
 
 
-def _open_api_server_readers(plan: Plan, path: str) -> contextlib.AbstractAsyncContextManager[dict[str, ReadMetrics]]:
+def open_api_server_readers(plan: Plan, path: str) -> contextlib.AbstractAsyncContextManager[dict[str, ReadMetrics]]:
     """Returns a reader of `path` for each API server. Only the driver for Kubernetes knows their credentials."""
     driver = importlib.import_module(DRIVERS["kubernetes"])
     readers: contextlib.AbstractAsyncContextManager[dict[str, ReadMetrics]] = driver.open_readers(plan, path)

@@ -38,11 +38,13 @@ class CpuUsage:
     Args:
         server_pids: The servers that the user has named.
         worker_pids: The workers, which must be connected to the server by now.
+        reports_found: Whether `servers` returns the servers that were found, if the user has named none.
     """
 
-    def __init__(self, server_pids: Sequence[int], worker_pids: Collection[int]) -> None:
-        self._server_pids = server_pids
-        self._pids = {os.getpid(), *worker_pids, *server_pids, *find_servers(worker_pids)}
+    def __init__(self, server_pids: Sequence[int], worker_pids: Collection[int], reports_found: bool = False) -> None:
+        found = find_servers(worker_pids)
+        self._server_pids = server_pids or (sorted(found) if reports_found else ())
+        self._pids = {os.getpid(), *worker_pids, *server_pids, *found}
         self._cpus = {cpu for pid in self._pids for cpu in inspection.read_affinity(pid)}
         self._quota_meter = QuotaMeter(self._pids)
         self.begin()

@@ -116,28 +116,43 @@ class Row(NamedTuple):
 
 
 class Comparison(NamedTuple):
-    """Two compared sides. `validity_errors` are the reasons why the rows have no verdict."""
+    """Two compared sides.
+
+    Attributes:
+        validity_errors: The reasons why the rows have no verdict.
+        paired_rule: For sides that ran at the same time, the sentence that explains their verdict. Otherwise "".
+    """
 
     a: Side
     b: Side
     rows: list[Row]
     validity_errors: list[str]
+    paired_rule: str = ""
+
+    def list_shown_rows(self) -> list[Row]:
+        """Leaves out the rows that are 0 on both sides."""
+        return [row for row in self.rows if any(row.a.values) or any(row.b.values)]
 
     def notes(self) -> list[str]:
         """Returns the sentences that explain the table."""
-        notes = []
+        notes = [self.paired_rule] if self.paired_rule else []
         if len(self.a.runs) + len(self.b.runs) > 2:
             legend = (
-                "" if self.validity_errors else f"; same: the spreads overlap, or the medians are within {SAME:.0%}"
+                ""
+                if self.validity_errors or self.paired_rule
+                else f"; same: the spreads overlap, or the medians are within {SAME:.0%}"
             )
             notes.append(f"Median (lowest – highest) of {len(self.a.runs)} and {len(self.b.runs)} runs{legend}.")
         return notes
 
     def warnings(self) -> list[str]:
         """Returns a sentence for each reason why rows have no verdict."""
+        errors = [f"No verdict: {error}." for error in self.validity_errors]
+        if self.paired_rule:  # the doubts are about timings, which have no verdict then
+            return errors
         doubts = [f"{side.name}: {doubt}" for side in (self.a, self.b) for doubt in _count_doubts(side.runs)]
         return [
-            *(f"No verdict: {error}." for error in self.validity_errors),
+            *errors,
             *(f"Doubtful: {doubt}." for doubt in doubts),
             *describe_remedies([*self.a.runs, *self.b.runs]),
         ]
@@ -152,13 +167,13 @@ def compare(a: Side, b: Side) -> Comparison:
     """Compares the metrics that all runs of both sides have."""
     validity_errors = [
         *find_different_settings([run.plan for run in [*a.runs, *b.runs]]),
-        *_find_unusable_runs(a),
-        *_find_unusable_runs(b),
+        *find_unusable_runs(a),
+        *find_unusable_runs(b),
     ]
     if single_run_sides := [side.name for side in (a, b) if len(side.runs) < MIN_RUNS]:
         validity_errors.append(f"there is only one run in {' and in '.join(single_run_sides)}; measure with --runs 5")
-    spreads_a, spreads_b = _spreads(a.runs), _spreads(b.runs)
-    rows = [_compare_spreads(name, spreads_a[name], spreads_b[name]) for name in spreads_a if name in spreads_b]
+    spreads_a, spreads_b = spreads_of(a.runs), spreads_of(b.runs)
+    rows = [compare_spreads(name, spreads_a[name], spreads_b[name]) for name in spreads_a if name in spreads_b]
     for index, row in enumerate(rows):
         is_doubtful = any(
             find_doubts_about_limit(row.name, run, is_met_upper_limit=False) for run in [*a.runs, *b.runs]
@@ -181,20 +196,20 @@ def find_different_settings(plans: Sequence[Plan]) -> Iterator[str]:
             yield f"the workloads differ: {name} is {values[0]} and {other[0]}"
 
 
-def _find_unusable_runs(side: Side) -> Iterator[str]:
+def find_unusable_runs(side: Side) -> Iterator[str]:
     if reasons := [run.interrupted for run in side.runs if run.interrupted]:
         yield f"a run of {side.name} was interrupted: {reasons[0]}"
     elif not all(run.throughput for run in side.runs):
         yield f"a run of {side.name} completed no operation"
 
 
-def _spreads(runs: Runs) -> dict[str, Spread]:
+def spreads_of(runs: Runs) -> dict[str, Spread]:
     metrics = [metrics_of(run) for run in runs]
     names = [name for name in metrics[0] if all(name in run_metrics for run_metrics in metrics)]
     return {name: Spread(tuple(run_metrics[name] for run_metrics in metrics)) for name in names}
 
 
-def _compare_spreads(name: str, a: Spread, b: Spread) -> Row:
+def compare_spreads(name: str, a: Spread, b: Spread) -> Row:
     better = METRICS[name].better
     ratio = b.median / a.median if a.median else (1.0 if not b.median else None)
     if not better:
@@ -211,7 +226,10 @@ def _title(name: str) -> str:
 
 def compare_text(comparison: Comparison) -> str:
     """Formats the comparison as a table, with a trailing newline."""
-    cells = [("metric", comparison.a.name, comparison.b.name, "ratio", ""), *(row.cells() for row in comparison.rows)]
+    cells = [
+        ("metric", comparison.a.name, comparison.b.name, "ratio", ""),
+        *map(Row.cells, comparison.list_shown_rows()),
+    ]
     lines = align(cells, right=(1, 2, 3))
     lines += [*comparison.notes(), *comparison.warnings()]
     return "\n".join(lines) + "\n"
@@ -227,7 +245,7 @@ def median_run(runs: Runs) -> Result:
 
 def spread_text(runs: Runs) -> str:
     """Formats the median and the spread of each metric of one side, with a trailing newline."""
-    lines = align([("", _title(name), str(spread)) for name, spread in _spreads(runs).items()])
+    lines = align([("", _title(name), str(spread)) for name, spread in spreads_of(runs).items()])
     lines += [f"Doubtful: {doubt}." for doubt in _count_doubts(runs)]
     lines += describe_remedies(runs)
     return "\n".join([f"Median (lowest – highest) of {len(runs)} runs:", *lines]) + "\n"

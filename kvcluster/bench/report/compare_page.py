@@ -27,7 +27,7 @@ def compare_html(comparison: Comparison, gate: Sequence[Claim]) -> str:
         f'<table><tr><th>metric</th><th style="color: {BLUE}; text-align: right">{escape(a.name)}</th>',
         f'<th style="color: {ORANGE}; text-align: right">{escape(b.name)}</th>',
         "<th>ratio</th><th></th><th>each run, from 0</th></tr>",
-        *map(_table_row, comparison.rows),
+        *map(_table_row, comparison.list_shown_rows()),
         "</table>",
         *(f'<p class="note">{escape(note)}</p>' for note in comparison.notes()),
         *_describe_side(a),

@@ -140,6 +140,8 @@ class PodProcess:
     def exit_code(self) -> int | None:
         """The exit code, which is 128 + N after signal N; None while the process is running."""
         code = self._guard.exit_code
+        if code is not None:
+            self._output.copy()  # whoever sees the exit finds the whole output in the file
         if code == -guard.TERMINATE:  # the guard was still starting, so the process had no handler either
             return 128 + signal.SIGTERM
         return code

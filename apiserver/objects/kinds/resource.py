@@ -207,6 +207,10 @@ class Resource:
     # The fields that a write to /status cannot own in managedFields.
     status_reset_fields: FieldNode = field(default_factory=lambda: {"f:spec": {}})
     reset_fields: FieldNode | None = None  # those of other writes; None means the status, if it is a subresource
+    earlier_status_reset: tuple[str, FieldNode] | None = None  # a name in features/changes.py, and the fields before it
+    selects_namespace: bool = (
+        True  # False if a field selector cannot name metadata.namespace, although the kind has one
+    )
     reset_fields_gate: str = ""  # a feature gate without which writes can own all fields
     # The annotations that hold fields of upstream's internal type. Tables and metadata come from that type, and lack them.
     field_annotations: tuple[str, ...] = ()
@@ -237,6 +241,9 @@ class Resource:
     as_encoded: Callable[[Object], Object] | None = None
     canonicalize: Callable[[Object], None] | None = None
     set_timestamps: Callable[[Object, Object | None, str], None] | None = None
+    has_default_timestamps: bool = (
+        False  # `set_timestamps` also runs with the defaults, so that the client owns its fields
+    )
     warn: Callable[[Object, Object | None], list[str]] | None = None
     warn_before_create: Callable[[Object], list[str]] | None = None
     warn_status: Callable[[Object], list[str]] | None = None
@@ -368,7 +375,8 @@ class Resource:
     def selectable_fields(self) -> Mapping[str, Callable[[Object], str]]:
         """The reader of each field that a field selector may name in this version of Kubernetes."""
         labels = {**METADATA_LABELS, **self.field_labels}
-        if (self.versions or self.field_labels) and not self.namespaced:  # upstream converts their labels itself
+        # Upstream converts the labels of these kinds itself.
+        if ((self.versions or self.field_labels) and not self.namespaced) or not self.selects_namespace:
             del labels["metadata.namespace"]
         for label, change in self.later_field_labels.items():
             if not self._has_change(change):

@@ -69,6 +69,7 @@ RESOURCE = declare(
     ),
     unconditional_update=False,
     prepare_create=empty_status,
+    status_reset_fields={"f:spec": {}, "f:metadata": {}},
     prepare_status_update=replace_only_status,
     validate=_validate,
     validate_update=immutable_fields("spec"),

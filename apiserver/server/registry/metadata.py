@@ -301,6 +301,8 @@ def build_write_context(
         reset = _NOTHING
     elif subresource == "status":
         reset = resource.status_reset_fields
+        if resource.earlier_status_reset is not None and not is_enabled(resource.earlier_status_reset[0]):
+            reset = resource.earlier_status_reset[1]
     elif strategy is not None:
         reset = strategy.reset_fields or _NOTHING
     else:
@@ -347,6 +349,8 @@ def track_update(resource: Resource, obj: Object, old: Object, writer: WriteCont
         entries = update_entries(resource.shape, before, after, writer, sent)
         if sent and sent != old["metadata"].get("managedFields"):
             _check_entries(resource, obj, entries)
+    elif resource.may_not_fit and is_enabled("UntrackedWriteKeepsManagers"):
+        entries = old["metadata"].get("managedFields") or []
     if entries:
         metadata["managedFields"] = entries
     else:
@@ -371,7 +375,8 @@ def restore_invalid_managed_fields(metadata: Object, before: Any, warn: Callable
 def _can_track(resource: Resource, *objects: Object) -> bool:
     """Returns whether the objects fit the resource's shape, which is the schema that the field manager uses.
 
-    If they do not, the write drops all managedFields (upstream: UpdateNoErrors). See `Resource.may_not_fit`.
+    If they do not, the write leaves the managedFields as they were, or drops them before 1.37 (upstream: UpdateNoErrors).
+    See `Resource.may_not_fit`.
     """
     return all(resource.conforms(obj) or fits_shape(resource.shape, obj) for obj in objects)
 

@@ -92,16 +92,20 @@ def _validate_status(request: api.PodCertificateRequest, old: api.PodCertificate
 
     Only an issued request has status fields other than conditions.
     """
-    status, causes, path = request.get("status") or {}, [], "status.conditions"
+    status, causes, path = (
+        request.get("status") or {},
+        [],
+        "status.conditions",
+    )  # the dots before the indexes are upstream's
     for index, condition in enumerate(status.get("conditions") or ()):
         type_, value = condition.get("type", ""), condition.get("status", "")
         if type_ not in _DECISIONS:
-            causes.append(not_supported(f"{path}[{index}].type", type_, _DECISIONS))
+            causes.append(not_supported(f"{path}.[{index}].type", type_, _DECISIONS))
         elif value != "True":
-            causes.append(not_supported(f"{path}[{index}].status", value, ("True",)))
+            causes.append(not_supported(f"{path}.[{index}].status", value, ("True",)))
     if len(_decisions(request)) > 1:
         why = 'There may be at most one condition with type "Issued", "Denied", or "Failed"'
-        causes.append(invalid(f"{path}[1].type", _decisions(request)[1], why))
+        causes.append(invalid(f"{path}.[1].type", _decisions(request)[1], why))
     causes += conditions(status.get("conditions"), path)
     if causes:
         return causes
@@ -180,6 +184,7 @@ RESOURCE = declare(
         column("State", lambda request: (_decisions(request) or ["Pending"])[-1]),
         column("UnverifiedUserAnnotations", "spec.unverifiedUserAnnotations", None, show=format_labels),
     ),
+    selects_namespace=False,
     field_labels={
         "spec.signerName": field_reader("spec", "signerName"),
         "spec.podName": field_reader("spec", "podName"),
@@ -188,6 +193,7 @@ RESOURCE = declare(
     unconditional_update=False,
     defaults=default_fields({"spec.maxExpirationSeconds": _DAY_S}),
     prepare_create=empty_status,
+    status_reset_fields={"f:spec": {}, "f:metadata": {}},
     prepare_status_update=replace_only_status,
     validate=_validate,
     validate_update=immutable_fields("spec"),

@@ -151,9 +151,12 @@ def _validate_resize(pod: api.Pod, old: api.Pod) -> list[Cause]:
             return [*causes, _POD_LEVEL_DISABLED]
         causes += _validate_pod_level_resize(spec.get("resources"), before.get("resources"))
     misplaced = list(_validate_container_order(spec, before))
-    return causes + (
-        misplaced or [cause for field in REGULAR_AND_INIT for cause in _validate_container_resize(spec, before, field)]
-    )
+    causes += misplaced or [
+        cause for field in REGULAR_AND_INIT for cause in _validate_container_resize(spec, before, field)
+    ]
+    if not causes and not _has_pod_level_resources(pod, old) and spec.get("resources") != before.get("resources"):
+        return [forbidden("spec", f"{_ONLY_CPU_AND_MEMORY} are mutable")]  # such as `resources: {}` in place of none
+    return causes
 
 
 def _validate_pod_level_resize(

@@ -8,12 +8,14 @@ from __future__ import annotations
 from math import ceil, log2
 
 from apiserver.errors import Cause, Causes
+from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
+from apiserver.objects.kinds.fields import choice
 from apiserver.objects.kinds.flowcontrol.flow_schema import CATCH_ALL, EXEMPT, validate_fixed_spec, validate_status
 from apiserver.objects.kinds.strategy import empty_status, replace_status_keeping_metadata, set_missing
 from apiserver.objects.kinds.tables import AGE, NAME, NONE, column, table_of
-from apiserver.objects.meta import forbidden, invalid, missing, not_supported
+from apiserver.objects.meta import forbidden, invalid, missing
 
 _Shares = api.ExemptPriorityLevelConfiguration | api.LimitedPriorityLevelConfiguration
 
@@ -59,7 +61,7 @@ def _validate_spec(level: api.PriorityLevelConfiguration) -> Causes:
         yield from _validate_shares(exempt or {}, "spec.exempt")
         return
     if type_ != "Limited":
-        yield not_supported("spec.type", type_, ("Exempt", "Limited"))
+        yield from _validate_type(type_, "spec.type", ("Exempt", "Limited"))
         return
     if exempt is not None:
         yield forbidden("spec.exempt", "must be nil if the type is Limited")
@@ -67,6 +69,10 @@ def _validate_spec(level: api.PriorityLevelConfiguration) -> Causes:
         yield missing("spec.limited", "must not be empty when type is Limited")
         return
     yield from _validate_limited(limited, "spec.limited")
+
+
+def _validate_type(type_: str, path: str, choices: tuple[str, ...]) -> list[Cause]:
+    return choice(type_, path, choices, nullable=not is_enabled("ZeroValuesOnlyRequired"))
 
 
 def _validate_shares(holder: _Shares, path: str) -> list[Cause]:
@@ -87,7 +93,7 @@ def _validate_limited(limited: api.LimitedPriorityLevelConfiguration, path: str)
     response, where = limited.get("limitResponse") or {}, f"{path}.limitResponse"
     type_, queuing = response.get("type", ""), response.get("queuing")
     if type_ not in ("Queue", "Reject"):
-        causes.append(not_supported(f"{where}.type", type_, ("Queue", "Reject")))
+        causes += _validate_type(type_, f"{where}.type", ("Queue", "Reject"))
     elif queuing is None:
         if type_ == "Queue":
             causes.append(missing(f"{where}.queuing", "must not be empty if limited.limitResponse.type is Limited"))

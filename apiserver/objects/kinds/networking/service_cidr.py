@@ -64,6 +64,7 @@ RESOURCE = declare(
     reset_fields_gate="ServiceCIDRStatusFieldWiping",
     prepare_create=_prepare_create,
     prepare_update=_prepare_update,
+    status_reset_fields={"f:spec": {}, "f:metadata": {}},
     prepare_status_update=replace_only_status,
     validate=_validate,
     validate_update=_validate_update,

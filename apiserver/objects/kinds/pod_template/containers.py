@@ -242,6 +242,8 @@ def _validate_restart(container: api.Container, path: str, *, is_init: bool) -> 
         yield not_supported(f"{path}.restartPolicy", policy, _RESTART_POLICIES)
     if rules and policy is None:
         yield missing(f"{path}.restartPolicy", "must specify restartPolicy when restart rules are used")
+        if is_init and is_enabled("InitRulesNeedPolicyFirst"):
+            return
     if len(rules) > 20:
         yield _too_many_in_rules(f"{path}.restartPolicyRules", len(rules), 20)
     for index, rule in enumerate(rules):

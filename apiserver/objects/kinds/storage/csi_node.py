@@ -10,7 +10,7 @@ from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import csi_driver, label_name, not_negative, unique
-from apiserver.objects.kinds.strategy import empty_status
+from apiserver.objects.kinds.strategy import empty_status, replace_only_status
 from apiserver.objects.kinds.tables import AGE, NAME, column, table_of
 from apiserver.objects.meta import invalid, missing
 
@@ -55,7 +55,9 @@ RESOURCE = declare(
     table=table_of(NAME, column("Drivers", "spec.drivers", type="integer", show=len), AGE),
     unconditional_update=False,
     returns_deleted=True,
+    status_reset_fields={"f:spec": {}, "f:metadata": {}},
     prepare_create=_prepare_create,
+    prepare_status_update=replace_only_status,
     validate=_validate,
     validate_update=_validate_update,
 )

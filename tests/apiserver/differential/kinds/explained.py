@@ -1,4 +1,4 @@
-"""The known differences from kube-apiserver 1.34. They are counted, and docs/limits.md lists them."""
+"""The known differences from kube-apiserver. They are counted, and docs/limits.md lists them."""
 
 from __future__ import annotations
 
@@ -193,6 +193,23 @@ EXPLAINED = [
         r"spec\.template\.spec\.volumes\[\d\](?P<field>[\w.]+):.*\nreal: .*volumes\[\d\](?P=field):"
         r".*\nours: .*volumes\[\d\](?P=field):",
         request="volumeClaimTemplates",
+    ),
+    Explanation(
+        "kube-apiserver 1.37 also reports the fields that an invalid type of a priority level does not allow",
+        "/prioritylevelconfigurations/",
+        rf"{_ANY}reported only real has the cause (spec\.(limited|exempt)|limitResponse\.queuing): Forbidden \|",
+    ),
+    Explanation(
+        "kube-apiserver 1.37 rejects a delete for corrupt objects with status 500 for some kinds, and we with 409",
+        "",
+        r"DELETE \S+ reported real 500 InternalError, ours 409 Conflict",
+        response="no unsafe deleter provided",
+    ),
+    Explanation(
+        "kube-apiserver 1.37 reports only once that an update of a pod has removed an image",
+        "/pods/",
+        r"(PUT|PATCH) \S+ reported only ours has the cause \w*[cC]ontainers\.image: Required value",
+        response=r"ontainers\[\d\]\.image: Required value",
     ),
 ]
 

@@ -1,4 +1,4 @@
-"""Explains why objects with dependencies are not ready: PVCs, CronJobs, Services, Ingresses, HPAs and PDBs."""
+"""Explains why objects with dependencies are not ready: PVCs, CronJobs, Services, Ingresses and HPAs."""
 
 from __future__ import annotations
 
@@ -10,9 +10,11 @@ from apiserver.client import AnyObject, Object, find_condition, is_deleting, is_
 from apiserver.diagnosis.dangling import check_references, find_target
 from apiserver.diagnosis.kinds import (
     CREATORS,
+    SERVICE,
     Kind,
     KubeObject,
     PodOrTemplate,
+    is_kind,
 )
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS, KnownObjects, order_by_age
 from apiserver.diagnosis.readiness import NOT_OBSERVED, describe_unready_state
@@ -28,6 +30,7 @@ NO_ADDRESS = "it has no address"
 NO_POD = "it selects no pod"
 ADAPTER_FAILURES = ("FailedGetExternalMetric", "FailedGetObjectMetric", "FailedGetPodsMetric")
 """The reasons of an HPA whose metrics need an adapter. They do not show whether the HPA itself is correct."""
+_POD_NAME, _POD_INDEX = "statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index"
 _AWAITS_PROVISIONER = re.compile(r"by the external provisioner '(?!nodes\.kvcluster/)")
 """Finds the Event of a PVC that waits for another provisioner than ours."""
 
@@ -100,9 +103,23 @@ def select_templates(
     for kind in CREATORS:
         for workload in known.of_kind(Kind(kind)):
             template = template_of(kind, workload)
-            labels = (template.get("metadata") or {}).get("labels")
+            labels = (template.get("metadata") or {}).get("labels") or {}
+            if kind == "StatefulSet":
+                labels = labels | _label_selected_replica(workload, selector)
             if workload["metadata"]["namespace"] == namespace and selector.matches(labels):
                 yield kind, workload, template
+
+
+def _label_selected_replica(stateful_set: AnyObject, selector: LabelSelector) -> dict[str, str]:
+    """Returns the labels that a StatefulSet adds to the one pod that a selector asks for; {} if it has no such pod."""
+    spec, prefix = stateful_set["spec"], f"{stateful_set['metadata']['name']}-"
+    first = (spec.get("ordinals") or {}).get("start", 0)
+    for key, _, values in selector.requirements:
+        for value in values if key in (_POD_NAME, _POD_INDEX) else ():
+            ordinal = value.removeprefix(prefix)
+            if ordinal.isdecimal() and first <= int(ordinal) < first + spec.get("replicas", 1):
+                return {_POD_NAME: prefix + ordinal, _POD_INDEX: ordinal}
+    return {}
 
 
 def template_of(kind: str, workload: AnyObject) -> api.PodTemplateSpec:
@@ -120,8 +137,9 @@ def _explain_service(known: KnownObjects, explain: Explain, service: api.Service
         pods = known.select_pods(service["metadata"]["namespace"], selector)
         if not pods:
             return _explain_selector(known, explain, service, selector)
-        if obstacle := explain_named_ports(service, pods):
-            return obstacle
+        unserved = list(explain_named_ports(service, pods))
+        if unserved and len(unserved) == len(spec["ports"]):  # If another port works, these only get a warning.
+            return unserved[0]
         if not any(map(is_ready, pods)) and (cause := explain("Pod", max(pods, key=order_by_age))):
             return cause.inherited(f"0 of {len(pods)} pods are ready")._replace(pods=tuple(pods))
     if spec.get("type") == "LoadBalancer" and not has_address(service):
@@ -136,9 +154,16 @@ def selector_of_service(service: api.Service) -> LabelSelector | None:
     return label_selector_of({"matchLabels": spec["selector"]}) if is_managed else None
 
 
-def explain_named_ports(service: api.Service, pods: Sequence[PodOrTemplate]) -> Obstacle | None:
-    """Explains a named targetPort that none of the pods or pod templates has with the same protocol."""
+def explain_named_ports(
+    service: api.Service, pods: Sequence[PodOrTemplate], only: str | int = ""
+) -> Iterator[Obstacle]:
+    """Explains each named targetPort that none of the pods or pod templates has with the same protocol.
+
+    `only` is the name or the number of the one port of the Service that is of interest.
+    """
     for port in service["spec"].get("ports") or ():
+        if only and only not in (port["port"], port.get("name")):
+            continue
         target, protocol = port.get("targetPort"), port.get("protocol", "TCP")
         if not isinstance(target, str):
             continue
@@ -150,8 +175,7 @@ def explain_named_ports(service: api.Service, pods: Sequence[PodOrTemplate]) -> 
         ]
         if not any(container_port.get("protocol", "TCP") == protocol for container_port in named):
             explanation = f'no pod has a {f"{protocol} " if named else ""}port "{target}"'
-            return Obstacle(f"its port {port['port']} has no endpoints", explanation, service)
-    return None
+            yield Obstacle(f"its port {port['port']} has no endpoints", explanation, service)
 
 
 def list_containers(pod: PodOrTemplate) -> list[api.Container]:
@@ -177,9 +201,21 @@ def _explain_targets(known: KnownObjects, explain: Explain, kind: str, obj: Kube
         if reference.kind not in known:
             return _explain_unlisted(obj, reference.kind)
         target = find_target(known, reference)
-        if target is not None and (cause := explain(reference.kind, target)):
+        if target is None:
+            continue
+        cause = explain(reference.kind, target)
+        if cause is None and reference.port and is_kind(target, reference.kind, SERVICE):
+            cause = _explain_used_port(known, target, reference.port)
+        if cause is not None:
             return cause.inherited(f"{reference.kind.lower()}/{reference.name}: {cause.summary}")
     return None
+
+
+def _explain_used_port(known: KnownObjects, service: api.Service, port: str | int) -> Obstacle | None:
+    """A port without endpoints is only a warning for its Service, but an Ingress that uses it cannot work."""
+    selector = selector_of_service(service)
+    pods = known.select_pods(service["metadata"]["namespace"], selector) if selector is not None else []
+    return next(explain_named_ports(service, pods, port), None) if pods else None
 
 
 def _explain_ingress(known: KnownObjects, explain: Explain, ingress: api.Ingress) -> Obstacle | None:
@@ -220,9 +256,9 @@ def _explain_hpa(known: KnownObjects, explain: Explain, hpa: api.HorizontalPodAu
     return None
 
 
-def _explain_pdb(known: KnownObjects, explain: Explain, pdb: api.PodDisruptionBudget) -> Obstacle | None:
-    obstacle = _explain_selector(known, explain, pdb, label_selector_of(pdb["spec"].get("selector")))
-    return obstacle if obstacle is not None and obstacle.source is pdb else None
+def _explain_pdb(known: KnownObjects, _: Explain, pdb: api.PodDisruptionBudget) -> Obstacle | None:
+    """A PDB needs nothing to be ready. Only its warnings depend on its pods."""
+    return None if "Pod" in known else _explain_unlisted(pdb, "Pod")
 
 
 EXPLAIN: Mapping[str, Callable[[KnownObjects, Explain, Any], Obstacle | None]] = {

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from apiserver.client import find_condition, is_deleting
 from apiserver.client.conditions import explain_staleness
-from apiserver.diagnosis.dependents import NO_POD, template_of
+from apiserver.diagnosis.dependents import NO_POD, select_templates, template_of
 from apiserver.diagnosis.kinds import (
     CREATORS,
     DAEMON_SET,
@@ -168,6 +168,20 @@ def check_evictions(_: KnownObjects, kind: str, pdb: KubeObject) -> Iterator[Obs
     elif 0 < expected <= desired:
         explanation = f"{desired} of {expected} pods must stay available, which blocks node drains"
         yield Obstacle("it allows no eviction", explanation, pdb, Severity.WARNING)
+
+
+def check_pdb_selector(known: KnownObjects, kind: str, pdb: KubeObject) -> Iterator[Obstacle]:
+    """Warns about a PDB that selects no pod. It does no harm, and charts have them for components that are switched off."""
+    if not is_kind(pdb, kind, PDB) or "Pod" not in known:
+        return
+    namespace, selector = pdb["metadata"]["namespace"], label_selector_of(pdb["spec"].get("selector"))
+    if (
+        selector.is_everything
+        or known.select_pods(namespace, selector)
+        or any(select_templates(known, namespace, selector))
+    ):
+        return
+    yield Obstacle(NO_POD, f"no pod has the labels {selector}", pdb, Severity.WARNING, state=State.NO_POD)
 
 
 def check_pdb_overlap(known: KnownObjects, kind: str, pdb: KubeObject) -> Iterator[Obstacle]:

@@ -30,7 +30,7 @@ from apiserver.diagnosis.kinds import (
 )
 from apiserver.diagnosis.known_objects import WORKLOADS, KnownObjects
 from apiserver.diagnosis.readiness import describe_unready_state
-from apiserver.diagnosis.verdicts import Obstacle, Severity
+from apiserver.diagnosis.verdicts import Obstacle, Severity, State, name_of
 from apiserver.objects import api
 from apiserver.objects.meta import find_field
 
@@ -44,9 +44,9 @@ _READINESS_PROBES = ("startupProbe", "readinessProbe")
 
 
 def check_target_ports(known: KnownObjects, kind: str, service: KubeObject) -> Iterator[Obstacle]:
-    """Warns about a suspect numeric targetPort.
+    """Warns about a suspect numeric targetPort, and about a named one that no pod has.
 
-    A named targetPort is checked here only while the Service has no pods. Once it has pods, that is a problem.
+    If the Service has pods, and none of its ports has an endpoint, that is a problem instead.
     """
     if not is_kind(service, kind, SERVICE) or (selector := selector_of_service(service)) is None:
         return
@@ -55,14 +55,34 @@ def check_target_ports(known: KnownObjects, kind: str, service: KubeObject) -> I
     templates: Sequence[PodOrTemplate] = pods
     if not pods:
         templates = [template for _, _, template in select_templates(known, namespace, selector)]
-    if templates and not pods and (obstacle := explain_named_ports(service, templates)):
-        yield obstacle._replace(severity=Severity.WARNING)
+    unserved = list(explain_named_ports(service, templates)) if templates else []
+    if not pods or len(unserved) < len(spec.get("ports") or ()):
+        yield from (obstacle._replace(severity=Severity.WARNING) for obstacle in unserved)
+    workloads: list[tuple[str, PodOrTemplate]] = [
+        (name_of(pod, "Pod"), pod) for pod in pods if not known.is_managed(pod)
+    ]
+    workloads += [
+        (name_of(workload, workload_kind), template)
+        for workload_kind, workload, template in select_templates(known, namespace, selector)
+        if not known.is_managed(workload)
+    ]
     for port in spec.get("ports") or ():
         target = port.get("targetPort")
         is_placeholder = spec.get("clusterIP") == "None" and target == port["port"]  # nothing forwards this port
-        if isinstance(target, int) and not is_placeholder and (explanation := _explain_number(target, templates)):
+        if not isinstance(target, int) or is_placeholder:
+            continue
+        if explanation := _explain_number(target, templates):
             state = f"its port {port['port']} may have the wrong targetPort"
             yield Obstacle(state, explanation, service, Severity.WARNING, "undeclared targetPort", pods=tuple(pods))
+            continue
+        # Unlike a name, a number makes every selected pod an endpoint, so a share of the connections is refused.
+        others = [name for name, template in workloads if not _declares(template, target)]
+        for name in others if len(others) < len(workloads) else ():
+            state, explanation = (
+                f"its port {port['port']} also leads to {name}",
+                f"no container there declares port {target}",
+            )
+            yield Obstacle(state, explanation, service, Severity.WARNING, "mixed endpoints", state=State.PARTLY_SERVED)
 
 
 def check_probe_ports(known: KnownObjects, kind: str, obj: KubeObject) -> Iterator[Obstacle]:
@@ -112,13 +132,15 @@ def _passes_probes(known: KnownObjects, pod: api.Pod) -> bool:
 def _explain_number(port: int, pods: Sequence[PodOrTemplate]) -> str:
     """Returns why a port number is suspect for these pods or pod templates; "" if it is not."""
     declared = sorted({container_port["containerPort"] for pod in pods for container_port in list_container_ports(pod)})
-    if (
-        not declared
-        or port in declared
-        or any(_mentions(container, port) for pod in pods for container in list_containers(pod))
-    ):
+    if not declared or any(_declares(pod, port) for pod in pods):
         return ""
     return f"no container declares port {port}, only {', '.join(map(str, declared))}"
+
+
+def _declares(pod: PodOrTemplate, port: int) -> bool:
+    if any(container_port["containerPort"] == port for container_port in list_container_ports(pod)):
+        return True
+    return any(_mentions(container, port) for container in list_containers(pod))
 
 
 def _mentions(container: api.Container, port: int) -> bool:

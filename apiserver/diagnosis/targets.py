@@ -17,6 +17,7 @@ from apiserver.diagnosis.kinds import (
     KubeObject,
 )
 from apiserver.diagnosis.known_objects import RESOURCES, Targets, builtin_kinds
+from apiserver.diagnosis.variables import list_needed_sources
 from apiserver.errors import ORDINARY_ERRORS, StatusError
 from kvcluster.support.concurrency.tasks import run_all
 
@@ -41,6 +42,7 @@ async def load_targets(client: Client, namespace: str | None, referrers: Iterabl
         for reference in references
         if reference.keys or reference.types
     }
+    keyed.update(source for kind, obj in referrers for source in list_needed_sources(kind, obj))
     by_kind: dict[str, list[Object]] = {}
     slots = asyncio.Semaphore(MAX_CONCURRENT_READS)
 

@@ -51,6 +51,8 @@ class State(Enum):
     """A selector matches no pod."""
     NO_ENDPOINTS = auto()
     """A Service has neither a selector nor an EndpointSlice."""
+    PARTLY_SERVED = auto()
+    """A Service also selects a workload that does not declare its port."""
     MISSING_TARGET = auto()
     """The object that a reference names does not exist."""
     UNUSABLE_TARGET = auto()

@@ -31,13 +31,15 @@ from apiserver.diagnosis.dangling import is_redundant
 from apiserver.diagnosis.dependents import has_address, has_class
 from apiserver.diagnosis.known_objects import is_custom
 from apiserver.diagnosis.loading import diagnose
-from apiserver.diagnosis.verdicts import Obstacle, Problem, Severity, State
+from apiserver.diagnosis.verdicts import Obstacle, Problem, Severity, State, name_of
 from apiserver.errors import StatusError
 from apiserver.manifest_check import helm_hooks
 from apiserver.manifest_check.deleted import find_deleted
+from apiserver.manifest_check.dumps import excuse_omissions, restore_manifests
 from apiserver.manifest_check.files import Finding, Manifest
 from apiserver.manifest_check.pod_limit import enforce_pod_limit
-from apiserver.objects.meta import is_condition_true, walk_strings
+from apiserver.manifest_check.rights import Rights
+from apiserver.objects.meta import find_field, is_condition_true, walk_strings
 from apiserver.objects.placement.volumes import LOCAL_PROVISIONER, PROVISIONED_BY, storage_class_of
 from kvcluster.support.concurrency.tasks import race
 from kvcluster.virtual_time.virtual_clock import VirtualClock
@@ -62,12 +64,14 @@ APPLY_ORDER = (
 PRE_INSTALL_HINT = (
     "Helm runs this hook before the chart's other objects, and before hooks with a higher weight or a later name"
 )
+POST_DELETE_HINT = "Helm runs this hook after it has deleted the chart's other objects"
 VOLUME_DRIVER = "volumes.kvcluster"
 INGRESS_ADDRESS = "192.0.2.1"
 CERT_MANAGER = "cert-manager.io/"
 _FOR_SECRETS = re.compile("Secret|Certificate")
-_MISSING = re.compile(r'(?:secret|configmap) "(?P<name>[^"]+)" not found')
+_MISSING = re.compile(r'(?P<kind>secret|configmap) "(?P<name>[^"]+)" not found')
 """Matches the kubelet's message about a missing object that a pod needs."""
+_ATTACHED_ELSEWHERE = re.compile("Volume is already (?:used by|exclusively attached)")
 
 
 class Commands(Protocol):
@@ -111,9 +115,11 @@ async def check_manifests(
 
 
 async def _check(cluster: Target, manifests: Sequence[Manifest], routed: Collection[str]) -> list[Finding]:
-    hooks = _Hooks(cluster, manifests, routed)
+    manifests, rights = restore_manifests(manifests), Rights()
+    hooks = _Hooks(cluster, manifests, routed, rights)
     applied, findings = await _install(cluster, manifests, hooks)
     findings += _find_replaced(applied)
+    findings += helm_hooks.check_templates(manifests)
     manifests_of = {obj["metadata"]["uid"]: manifest for manifest, obj in applied}
     await _provide_addresses(cluster)
     # As in production, the other workloads get their share of a quota before the CronJobs.
@@ -134,12 +140,15 @@ async def _check(cluster: Target, manifests: Sequence[Manifest], routed: Collect
         problems[uid] = _add_failure(problems[uid], rejection)
     if jobs.started:
         await _repeat_alone(cluster, problems)
+    await rights.collect(cluster.client())
     findings += [
-        _to_finding(manifest, problem, manifests) for uid, manifest in manifests_of.items() for problem in problems[uid]
+        _to_finding(manifest, problem, manifests, rights)
+        for uid, manifest in manifests_of.items()
+        for problem in problems[uid]
     ]
-    for phase in helm_hooks.LATER_PHASES:  # last, because their objects could supply what the installation lacks
-        await hooks.run(phase, manifests)
-    return hooks.findings + findings
+    await hooks.run_later_phases()  # last, because their objects could supply what the installation lacks
+    of_hooks = [finding for finding in hooks.findings if finding not in findings]
+    return excuse_omissions(of_hooks + findings, manifests)
 
 
 async def _install(
@@ -165,7 +174,8 @@ class _Hooks:
         findings: Those of the phases that have run.
     """
 
-    def __init__(self, cluster: Target, manifests: Sequence[Manifest], routed: Collection[str]) -> None:
+    def __init__(self, cluster: Target, manifests: Sequence[Manifest], routed: Collection[str], rights: Rights) -> None:
+        self._rights = rights
         self.findings: list[Finding] = []
         self._cluster = cluster
         self._manifests = manifests
@@ -177,18 +187,32 @@ class _Hooks:
         """Returns the hooks that stay in the cluster like any other object, and have not been diagnosed."""
         return [(hook, obj) for hook, obj in self._stored.values() if not helm_hooks.is_awaited(hook)]
 
+    async def run_later_phases(self) -> None:
+        """Runs the hooks of an upgrade, a rollback and the deletion of the installed charts."""
+        released = helm_hooks.list_released(self._manifests)
+        for phase in helm_hooks.LATER_PHASES:
+            names = {hook.name for hook in helm_hooks.list_hooks(self._manifests, phase)}
+            if not names:
+                continue
+            if phase == helm_hooks.POST_DELETE:
+                await self._delete([manifest.object for manifest in released if not helm_hooks.is_kept(manifest)])
+            await self.run(phase, self._manifests)
+            if phase in (helm_hooks.PRE_UPGRADE, helm_hooks.PRE_ROLLBACK):
+                # Helm now applies the chart, which brings back an object that was deleted as a hook of the same name.
+                await _apply(self._cluster, [manifest for manifest in released if manifest.name in names])
+
     async def run(self, phase: str, present: Sequence[Manifest]) -> None:
         """Runs a phase. `present` are the other manifests that have been applied. Unlike Helm, it goes on after a failure."""
         is_installing = phase not in helm_hooks.LATER_PHASES
         has_succeeded = True
         names = []
         for hook in helm_hooks.list_hooks(self._manifests, phase):
-            if helm_hooks.is_awaited(hook) and hook in self._created:
-                continue  # it has run in an earlier phase
+            if helm_hooks.is_awaited(hook) and any(each.manifest is hook and each.is_mistake for each in self.findings):
+                continue  # it has failed in an earlier phase
             self._created.append(hook)
             self._add(helm_hooks.check_name(hook))
             if hook.name in self._stored and helm_hooks.is_deleted(hook, helm_hooks.BEFORE_CREATION):
-                await self._delete(hook.name)
+                await self._delete([self._stored.pop(hook.name)[1]])
             applied, findings = await _apply(self._cluster, [hook])
             self._add(findings)
             for _, obj in applied:
@@ -203,12 +227,12 @@ class _Hooks:
         for name, (hook, obj) in self._stored.items():
             if name not in names:
                 continue
-            if is_installing and has_succeeded and helm_hooks.is_deleted(hook, helm_hooks.AFTER_SUCCESS):
+            if has_succeeded and helm_hooks.is_deleted(hook, helm_hooks.AFTER_SUCCESS):
                 deleted.append(name)
             if (name in deleted or not is_installing) and not helm_hooks.is_awaited(hook):
                 await self._diagnose(hook, obj, phase, present)
-        for name in deleted:
-            await self._delete(name)
+        if deleted:
+            await self._delete([self._stored.pop(name)[1] for name in deleted])
 
     async def _wait(self, obj: Object) -> bool:
         """Waits for at most WAIT_S until a Job or a pod has finished. Returns whether it has succeeded."""
@@ -225,25 +249,38 @@ class _Hooks:
 
     async def _diagnose(self, hook: Manifest, obj: Object, phase: str, present: Sequence[Manifest]) -> None:
         uid, creators = obj["metadata"]["uid"], [*present, *self._created]
-        diagnosis = await diagnose(self._cluster.client(), uids={uid})
+        services = {}  # They may select the hook's pod, which is gone when they are diagnosed.
+        if helm_hooks.is_awaited(hook):
+            await self._rights.collect(self._cluster.client())
+            by_name = {manifest.name: manifest for manifest in present}
+            stored = await self._cluster.objects.list("services")
+            services = {each["metadata"]["uid"]: by_name.get(name_of(each, "Service")) for each in stored}
+        diagnosis = await diagnose(self._cluster.client(), uids={uid, *services})
         self._add(await _find_unexamined(self._cluster, {uid: hook}, diagnosis.unlisted))
         for problem in diagnosis.problems:
+            if problem.object["metadata"]["uid"] != uid:
+                service = services[problem.object["metadata"]["uid"]]
+                if service is not None and problem.obstacle.state is State.PARTLY_SERVED:
+                    self._add([Finding("warning", service, problem.message, is_mistake=False)])
+                continue
             if _is_created_later(problem, creators) or _is_routed(problem, self._routed):
                 continue
             if problem.obstacle.is_progressing and not helm_hooks.is_awaited(hook):
                 continue  # Helm does not wait for it
-            finding = _to_finding(hook, problem, creators)
+            finding = _to_finding(hook, problem, creators, self._rights)
             if phase == helm_hooks.PRE_INSTALL and finding.is_mistake:
                 finding = finding._replace(message=f"{finding.message}; {PRE_INSTALL_HINT}")
+            if phase == helm_hooks.POST_DELETE and finding.is_mistake:
+                finding = finding._replace(message=f"{finding.message}; {POST_DELETE_HINT}")
             self._add([finding])
 
-    async def _delete(self, name: str) -> None:
-        _, obj = self._stored.pop(name)
-        metadata, group = obj["metadata"], obj["apiVersion"].rpartition("/")[0]
-        resource = f"{obj['kind'].lower()}.{group}".rstrip(".")
-        with suppress(StatusError, TimeoutError):  # a policy may forbid it
-            namespace = metadata.get("namespace", "")
-            await self._cluster.objects.delete(f"{resource}/{metadata['name']}", namespace=namespace, wait=False)
+    async def _delete(self, objects: Sequence[Object]) -> None:
+        for obj in objects:
+            name, group = find_field(obj, "metadata.name"), str(obj["apiVersion"]).rpartition("/")[0]
+            resource = f"{obj['kind']}.{group}".lower().rstrip(".")
+            with suppress(StatusError, TimeoutError, ValueError):  # a policy may forbid it, or the object was rejected
+                namespace = find_field(obj, "metadata.namespace") or "default"
+                await self._cluster.objects.delete(f"{resource}/{name}", namespace=namespace, wait=False)
         await _run(self._cluster, STEP_S)
 
     def _add(self, findings: Sequence[Finding]) -> None:
@@ -396,12 +433,12 @@ def _is_created_later(problem: Problem, manifests: Sequence[Manifest]) -> bool:
     return bool(name) and any(_may_create(manifest.object, name, is_mountable=True) for manifest in manifests)
 
 
-def _to_finding(manifest: Manifest, problem: Problem, manifests: Sequence[Manifest]) -> Finding:
+def _to_finding(manifest: Manifest, problem: Problem, manifests: Sequence[Manifest], rights: Rights) -> Finding:
     if problem.severity is Severity.WARNING:
         return Finding("warning", manifest, problem.message, is_mistake=False)
     if problem.severity is Severity.UNKNOWN or _is_readiness_unknown(manifest, problem):
         return Finding("unknown", manifest, problem.message, is_mistake=False, is_unknown=True)
-    return _unready_finding(manifest, problem, manifests)
+    return _unready_finding(manifest, problem, manifests, rights)
 
 
 def _is_readiness_unknown(manifest: Manifest, problem: Problem) -> bool:
@@ -411,7 +448,7 @@ def _is_readiness_unknown(manifest: Manifest, problem: Problem) -> bool:
     return problem.obstacle.is_progressing or has_default_status or needs_server
 
 
-def _unready_finding(manifest: Manifest, problem: Problem, manifests: Sequence[Manifest]) -> Finding:
+def _unready_finding(manifest: Manifest, problem: Problem, manifests: Sequence[Manifest], rights: Rights) -> Finding:
     """Returns the finding for an object that is not ready."""
     message, is_mountable = problem.message, False
     names: list[str] = []
@@ -426,7 +463,25 @@ def _unready_finding(manifest: Manifest, problem: Problem, manifests: Sequence[M
             return Finding(
                 "warning", manifest, f"{message}; {creator} may create it", is_mistake=False, is_unknown=True
             )
+    if hope := _explain_hope(problem, rights):
+        return Finding("warning", manifest, f"{message}; {hope}", is_mistake=False, is_unknown=True)
     return Finding("not ready", manifest, message)
+
+
+def _explain_hope(problem: Problem, rights: Rights) -> str:
+    """Returns why an object that is not ready here may be ready on another cluster, or ""."""
+    namespace = problem.object["metadata"].get("namespace", "")
+    if missing := _MISSING.search(problem.message):
+        pod = rights.find_pod(["create"], f"{missing['kind']}s", namespace)
+        return pod and f"{pod} has the right to create it"
+    if problem.obstacle.state is State.NO_POD:
+        if namespace == "kube-system":
+            return "the pods in kube-system depend on the cluster"
+        pod = rights.find_pod(["patch", "update"], "pods", namespace)
+        return pod and f"{pod} has the right to set labels"
+    if problem.kind in ("Job", "CronJob") and _ATTACHED_ELSEWHERE.search(problem.message):
+        return "that depends on the node that the pod gets"
+    return ""
 
 
 def _may_create(obj: Object, name: str, *, is_mountable: bool) -> bool:
@@ -478,6 +533,12 @@ async def _apply(cluster: Target, manifests: Sequence[Manifest]) -> tuple[list[t
             [stored[number]] = await commands.apply(without_server_fields(manifest.object))
         except (StatusError, ManifestError, TimeoutError) as error:
             rejections.append(Finding("rejected", manifest, str(error)))
+        if rejections and 'Invalid value: "null"' in rejections[0].message:
+            with suppress(StatusError, TimeoutError):  # The creation of a custom resource drops such fields.
+                [stored[number]] = await commands.create(without_server_fields(manifest.object))
+                warnings.append(
+                    f"server-side apply, as in Helm 4, rejects its fields that are null: {rejections.pop().message}"
+                )
         findings[number] = [
             Finding("warning", manifest, message, is_mistake=False) for message in warnings
         ] + rejections

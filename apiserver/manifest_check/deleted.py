@@ -13,35 +13,18 @@ from apiserver.errors import StatusError
 from apiserver.manifest_check.files import Finding, Manifest
 
 _POD = ("", "Pod")
-_WORKLOADS = frozenset(
-    (
-        ("", "ReplicationController"),
-        *(("apps", kind) for kind in ("DaemonSet", "Deployment", "ReplicaSet", "StatefulSet")),
-        *(("batch", kind) for kind in ("CronJob", "Job")),
-    )
-)
-"""The kinds whose controllers replace the dependents that they have lost."""
 
 
 async def find_deleted(client: Client, manifests_of: Mapping[str, Manifest]) -> list[Finding]:
-    """Returns a finding for each deleted pod or dependent, unless its workload is among the manifests and replaces it.
+    """Returns a finding for each deleted pod or dependent.
 
     `manifests_of` has the manifests by the UIDs of their objects.
     """
-    workloads = {
-        (_kind_of(obj), _namespace_of(obj), obj["metadata"].get("name"))
-        for obj in (manifest.object for manifest in manifests_of.values())
-        if _kind_of(obj) in _WORKLOADS
+    candidates = {
+        uid: manifest
+        for uid, manifest in manifests_of.items()
+        if _list_owners(manifest.object) or _kind_of(manifest.object) == _POD
     }
-    candidates = {}
-    for uid, manifest in manifests_of.items():
-        obj, owners = manifest.object, _list_owners(manifest.object)
-        is_replaced = any(
-            owner.get("controller") and (_kind_of(owner), _namespace_of(obj), owner["name"]) in workloads
-            for owner in owners
-        )
-        if (owners or _kind_of(obj) == _POD) and not is_replaced:
-            candidates[uid] = manifest
     if not candidates:
         return []
 
@@ -72,10 +55,6 @@ def _explain(obj: Object, served: Collection[tuple[str, str]]) -> str:
 def _kind_of(obj: Object) -> tuple[str, str]:
     """Returns the API group and the kind of an object or of an owner reference."""
     return obj["apiVersion"].rpartition("/")[0], obj["kind"]
-
-
-def _namespace_of(obj: Object) -> str:
-    return obj["metadata"].get("namespace") or "default"
 
 
 def _list_owners(obj: Object) -> list[Object]:

@@ -32,11 +32,13 @@ class Manifest(NamedTuple):
         file: The path as the user gave it, or the directory of a kustomization.
         object: {} if the file is unreadable.
         line: The first line of the object; 0 if it is unreadable, or built by a kustomization.
+        is_template: Whether the output of `helm template` says that it comes from a chart's directory `templates`.
     """
 
     file: str
     object: Object
     line: int = 0
+    is_template: bool = False
 
     @property
     def location(self) -> str:
@@ -111,7 +113,8 @@ def _add_file(inputs: Inputs, file: Path, *, is_named: bool) -> int:
             message = str(document).removeprefix(name).lstrip(":, ")
             inputs.findings.append(Finding("unreadable", Manifest(name, {}), message))
             continue
-        manifest = Manifest(name, document.object, 0 if file.is_dir() else document.line)
+        is_template = "/templates/" in document.helm_source
+        manifest = Manifest(name, document.object, 0 if file.is_dir() else document.line, is_template)
         if _is_helm_test(manifest.object):
             inputs.helm_tests.append(manifest)
             continue

@@ -289,7 +289,7 @@ def test_objects_whose_target_is_missing_are_mistakes_unless_an_operator_makes_i
         '    a backend is missing: service "later" has no port 8080',
         "not ready: horizontalpodautoscaler/web (all.yaml)",
         '    its target is missing: deployment "web" not found',
-        "not ready: poddisruptionbudget/web (all.yaml)",
+        "warning: poddisruptionbudget/web (all.yaml)",
         "    it selects no pod: no pod has the labels app=web",
         "not ready: horizontalpodautoscaler/api (all.yaml)",
         "    it cannot scale: the HPA was unable to compute the replica count: failed to get cpu utilization: "
@@ -298,7 +298,7 @@ def test_objects_whose_target_is_missing_are_mistakes_unless_an_operator_makes_i
         '    its port 80 has no endpoints: no pod has a port "http"',
         HEADING,
         "  pod default/nightly-try-jllcb, container c: the entrypoint of i succeeds",
-        f"10 objects, 7 problems{LIMITS}",
+        f"10 objects, 6 problems, 1 warning{LIMITS}",
     ]
     (tmp_path / "all.yaml").write_text(OPERATED)
     code, out, _ = run(tmp_path, "all.yaml")

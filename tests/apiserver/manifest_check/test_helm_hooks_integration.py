@@ -10,11 +10,13 @@ from click.testing import CliRunner
 
 from apiserver.cli.app import app
 from apiserver.client import Object
+from tests.apiserver.diagnosis.test_verdicts import CRD, cache
 from tests.helpers.builders import config_map, container, deployment, job
 
 READS_SETTINGS = {"envFrom": [{"configMapRef": {"name": "settings"}}]}
 SETTINGS = config_map("settings")
 ACCOUNT = {"apiVersion": "v1", "kind": "ServiceAccount", "metadata": {"name": "web"}}
+KEPT = {**SETTINGS, "metadata": {"name": "settings", "annotations": {"helm.sh/resource-policy": "keep"}}}
 SUCCEEDED = {"delete_policy": "hook-succeeded"}
 
 
@@ -53,6 +55,19 @@ CHARTS = {
     "a hook of an upgrade finds the chart": ([hook(migration(), "pre-upgrade,pre-delete"), SETTINGS], ""),
     "a hook of an upgrade is checked": ([hook(migration(), "pre-upgrade")], "job/migrate"),
     "a hook of an upgrade is not installed": ([hook(SETTINGS, "pre-upgrade"), web()], "deployment/web"),
+    "a post-delete hook comes after the deletion": (
+        [hook(migration(), "pre-delete,post-delete"), SETTINGS],
+        "job/migrate",
+    ),
+    "a post-delete hook finds what is kept": ([hook(migration(), "post-delete"), KEPT], ""),
+    "a hook is deleted after an upgrade's phase": (
+        [hook(SETTINGS, "pre-upgrade", **SUCCEEDED), hook(migration(), "post-upgrade")],
+        "job/migrate",
+    ),
+    "an upgrade brings back what its hook has replaced": (
+        [SETTINGS, hook(SETTINGS, "pre-upgrade", **SUCCEEDED), hook(migration(), "post-upgrade")],
+        "",
+    ),
     "a hook stays": ([hook(SETTINGS), web()], ""),
     "a hook is deleted after its success": ([hook(SETTINGS, **SUCCEEDED), web()], "deployment/web"),
     "a deleted hook is no duplicate": ([hook(ACCOUNT, "pre-install,pre-upgrade", **SUCCEEDED), ACCOUNT], ""),
@@ -87,3 +102,23 @@ def test_a_hook_needs_a_name(tmp_path: Path, options: dict[str, str], start: str
     unnamed = {**job("run"), "metadata": {"generateName": "run-"}}
     _, output = check(tmp_path, {"chart.yaml": [hook(unnamed, **options)]})
     assert output.startswith(start) and "needs metadata.name" in output, output
+
+
+NAMESPACE = {"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}}
+
+
+@pytest.mark.parametrize(
+    ("directory", "needed", "obj", "warns"),
+    [
+        ("templates", CRD, cache(), True),
+        ("crds", CRD, cache(), False),
+        ("templates", CRD, hook(cache(), "post-install"), False),
+        ("templates", NAMESPACE, hook(config_map(namespace="shop")), True),
+        ("templates", NAMESPACE, hook(config_map(namespace="shop"), "post-install"), False),
+    ],
+)
+def test_helm_creates_what_is_in_templates_too_late(tmp_path: Path, directory, needed, obj, warns):
+    sources = {f"shop/{directory}/needed.yaml": needed, "shop/templates/object.yaml": obj}
+    text = "".join(f"---\n# Source: {source}\n{json.dumps(each)}\n" for source, each in sources.items())
+    (tmp_path / "chart.yaml").write_text(text)
+    assert ("is in templates/" in check(tmp_path, {})[1]) == warns

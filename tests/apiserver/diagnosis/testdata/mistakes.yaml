@@ -384,7 +384,7 @@ kind: HorizontalPodAutoscaler
 metadata: {name: sound}
 spec: {maxReplicas: 3, scaleTargetRef: {apiVersion: apps/v1, kind: Deployment, name: sound}}
 ---
-# poddisruptionbudget/typo: it selects no pod: no pod has the labels app=suond
+# warning: poddisruptionbudget/typo: it selects no pod: no pod has the labels app=suond
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata: {name: typo}

@@ -227,7 +227,7 @@ async def create_instances(stack: AsyncExitStack, tmp_path: Path) -> list[Any]:
     return [
         kube.pods(), kube.aio.pods(),
         kube, kube.aio, kube.requests, async_kube, async_kube.requests, async_kube.client(),
-        apiserver.ObjectCommands(async_kube.client()),
+        apiserver.ObjectCommands(async_kube.client()), client.HttpTransport(kube.url),
         etcd, etcd.aio, etcd.requests, etcd.aio.requests, async_etcd, async_etcd.client(),
         remote, kvcluster.Namespaced(remote, b"a/"),
         blocking, kvcluster.Namespaced(blocking, b"a/"), kvcluster.ProcessCluster(state_dir=tmp_path),

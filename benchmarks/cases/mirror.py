@@ -55,7 +55,7 @@ def measure(side: Side) -> Figures:
     assert side.packages is not None
     with serve(side.packages, "native") as server:
         keys = 200 if side.is_quick else 100_000
-        command = [*python_with(side.packages), "-m", __name__, server.endpoints[0], str(keys)]
+        command = [*python_with(side.packages), __file__, server.endpoints[0], str(keys)]
         figures: Figures = json.loads(subprocess.check_output(command))
     return figures
 

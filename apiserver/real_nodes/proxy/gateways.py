@@ -1,4 +1,4 @@
-"""TCP gateways from the pod network to endpoints that only the host can reach, such as the API server."""
+"""Gateways from the pod network to endpoints that only the host can reach, such as the API server."""
 
 from __future__ import annotations
 
@@ -12,10 +12,12 @@ from typing import NamedTuple
 
 from apiserver.objects.placement.network_policies import API_SERVER_KEY
 from apiserver.objects.placement.routing import Endpoint, ServicePort
-from apiserver.protocols.forwarding import forward
+from apiserver.protocols.forwarding import connect_local_datagrams, forward, open_port
 from apiserver.real_nodes.runtimes.node_network import NodeNamespace, connect_outside
 
 _Server = asyncio.Server | asyncio.BaseTransport | ExitStack
+_Target = tuple[str, Endpoint]
+"""A protocol and an outside endpoint."""
 
 
 class RelayTarget(Enum):
@@ -36,11 +38,11 @@ class Relay(NamedTuple):
 
 
 class Gateways:
-    """Opens a port of the node for each endpoint outside the pod network. TCP only."""
+    """Opens a port of the node for each endpoint outside the pod network. There is none for SCTP."""
 
     def __init__(self, node: NodeNamespace) -> None:
         self._node = node
-        self._servers: dict[str, dict[Endpoint, tuple[Endpoint, _Server]]] = {}
+        self._servers: dict[str, dict[_Target, tuple[Endpoint, _Server]]] = {}
 
     async def replace_outside_endpoints(self, key: str, ports: Sequence[ServicePort]) -> list[ServicePort]:
         """Returns a Service's ports with gateways in place of outside endpoints. Closes gateways that are no longer needed.
@@ -49,24 +51,34 @@ class Gateways:
         """
         servers = self._servers.setdefault(key, {})
         outside = {
-            endpoint
+            (port.protocol, endpoint)
             for port in ports
             for endpoint in (*port.endpoints, *port.serving)
             if IPv4Address(endpoint[0]) not in self._node.pod_cidr
         }
         if key == API_SERVER_KEY:
-            self._node.api_ports = frozenset(port for _, port in outside)
-        for endpoint in servers.keys() - outside:
-            servers.pop(endpoint)[1].close()
-        for endpoint in outside - servers.keys():
-            servers[endpoint] = await self._open(key, endpoint)
+            self._node.api_ports = frozenset(port for _, (_, port) in outside)
+        for target in servers.keys() - outside:
+            servers.pop(target)[1].close()
+        for protocol, endpoint in outside - servers.keys():
+            if protocol == "tcp":
+                servers[protocol, endpoint] = await self._open_tcp(key, endpoint)
+            elif protocol == "udp":
+                servers[protocol, endpoint] = await self._open_udp(endpoint)
         if not servers:
             del self._servers[key]
+        if not outside:
             return [*ports]
-        gateways = {endpoint: address for endpoint, (address, _) in servers.items()}
-        return [_replace(port, gateways) for port in ports]
+        gateways = {target: address for target, (address, _) in servers.items()}
+        return [_replace(port, outside, gateways) for port in ports]
 
-    async def _open(self, key: str, endpoint: Endpoint) -> tuple[Endpoint, _Server]:
+    async def _open_udp(self, endpoint: Endpoint) -> tuple[Endpoint, _Server]:
+        """Returns the address and the server of a new gateway, which has a socket of the host for each client."""
+        opened = open_port(self._node.address, 0, "UDP", self._node.new_socket)
+        connect = partial(connect_outside, self._node)
+        return opened.getsockname(), await forward(opened, *endpoint, connect, connect_local_datagrams)
+
+    async def _open_tcp(self, key: str, endpoint: Endpoint) -> tuple[Endpoint, _Server]:
         """Returns the address and the server of a new gateway. A client's `connect` ends as that of the host does.
 
         Two kinds of gateway accept a connection first: that of the API server, which runs as long as the node does, and
@@ -81,9 +93,9 @@ class Gateways:
 
     def list_relays(self) -> list[Relay]:
         return [
-            Relay("tcp", local_port, RelayTarget.API_SERVER if key == API_SERVER_KEY else address, port)
+            Relay(protocol, local_port, RelayTarget.API_SERVER if key == API_SERVER_KEY else address, port)
             for key, servers in self._servers.items()
-            for (address, port), ((_, local_port), _) in servers.items()
+            for (protocol, (address, port)), ((_, local_port), _) in servers.items()
         ]
 
     def close(self) -> None:
@@ -93,10 +105,12 @@ class Gateways:
         self._servers.clear()
 
 
-def _replace(port: ServicePort, gateways: dict[Endpoint, Endpoint]) -> ServicePort:
+def _replace(port: ServicePort, outside: set[_Target], gateways: dict[_Target, Endpoint]) -> ServicePort:
     def replace(endpoints: tuple[Endpoint, ...]) -> tuple[Endpoint, ...]:
-        reached = [endpoint for endpoint in endpoints if port.protocol == "tcp" or endpoint not in gateways]
-        return tuple(gateways.get(endpoint, endpoint) for endpoint in reached)
+        targets = [(port.protocol, endpoint) for endpoint in endpoints]
+        return tuple(
+            gateways.get(target, target[1]) for target in targets if target in gateways or target not in outside
+        )
 
     if port.local_endpoints is not None:
         port = port._replace(local_endpoints={node: replace(local) for node, local in port.local_endpoints.items()})

@@ -39,12 +39,15 @@ _CPU_PERIOD_US, _MIN_CPU_QUOTA_US = 100_000, 1000
 """The CFS period, and the smallest CFS quota that the kernel accepts. Upstream: pkg/kubelet/cm."""
 
 
-def build_sandbox(config: SandboxConfig, node: str, cgroup_parent: str = "") -> pb.PodSandboxConfig:
+def build_sandbox(
+    config: SandboxConfig, node: str, cgroup_parent: str = "", *, names_host_pods: bool = False
+) -> pb.PodSandboxConfig:
+    """`names_host_pods` says that the runtime can give a pod with hostNetwork a hostname, as our own containerd can."""
     message = pb.PodSandboxConfig(
         metadata=pb.PodSandboxMetadata(
             name=config.name, uid=config.uid, namespace=config.namespace, attempt=config.attempt
         ),
-        hostname="" if config.host_network else config.hostname,
+        hostname="" if config.host_network and not names_host_pods else config.hostname,
         log_directory=config.log_dir,
         dns_config=pb.DNSConfig(servers=config.dns.servers, searches=config.dns.searches, options=config.dns.options),
         port_mappings=[

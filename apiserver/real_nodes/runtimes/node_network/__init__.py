@@ -18,10 +18,12 @@ from apiserver.nodes.stdio import StdioFds
 from apiserver.real_nodes.runtimes.isolation.launch import ProcessSpec
 from apiserver.real_nodes.runtimes.node_network.bare_node import BareNode
 from apiserver.real_nodes.runtimes.node_network.egress import (
+    allow_egress,
     connect_outside,
     forward_egress,
     forward_host_port,
     open_http_proxy,
+    set_service_network,
 )
 from apiserver.real_nodes.runtimes.node_network.host_ports import HostPorts
 from apiserver.real_nodes.runtimes.node_network.memory_limits import MemoryLimits

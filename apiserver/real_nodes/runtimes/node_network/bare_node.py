@@ -20,7 +20,7 @@ from collections.abc import AsyncIterator, Iterable, Mapping
 from typing import NamedTuple
 
 from apiserver.nodes.stdio import StdioFds
-from apiserver.protocols.forwarding import POD_CLIENTS
+from apiserver.protocols.forwarding import POD_CLIENTS, connect_local_datagrams
 from apiserver.real_nodes.runtimes.isolation.launch import AllowedPaths, ProcessSpec
 from apiserver.real_nodes.runtimes.isolation.rootfs import Volume
 from apiserver.real_nodes.runtimes.isolation.usage import read_private_memory, read_usage
@@ -104,10 +104,7 @@ class BareNode:
 
     def connect_datagrams(self, host: str, port: int) -> socket.socket:
         """Returns a non-blocking UDP socket that is connected to this address."""
-        sock = socket.socket(type=socket.SOCK_DGRAM)
-        sock.setblocking(False)
-        sock.connect((host, port))
-        return sock
+        return connect_local_datagrams(host, port)
 
     async def mount_memory(self, directory: str, options: str, sub_path: str = "") -> str:
         """Mounts nothing: the directory stays on the disk."""

@@ -15,7 +15,7 @@ import pytest
 
 from apiserver.client import LoopClock
 from apiserver.objects import api
-from apiserver.protocols.forwarding import connect_socket
+from apiserver.protocols.forwarding import connect_local_datagrams, connect_socket, open_port
 from apiserver.real_nodes.policies import PolicyFilter
 from apiserver.real_nodes.proxy import gateways
 from apiserver.real_nodes.runtimes.node_network import connect_outside, forward_egress
@@ -24,6 +24,7 @@ from tests.apiserver.real_nodes.markers import needs_nftables
 from tests.apiserver.real_nodes.proxy.conftest import respond_as
 from tests.apiserver.real_nodes.runtimes.conftest import find_user
 from tests.helpers import builders
+from tests.helpers.waiting import WAIT_S
 
 pytestmark = needs_nftables
 
@@ -149,16 +150,30 @@ async def test_the_host_does_not_connect_for_a_pod_whose_egress_is_denied(world,
     assert [outside.dialed.get_nowait()[0] for _ in range(outside.dialed.qsize())] == [OPEN, CLOSED]
 
 
-async def test_the_api_server_and_udp_are_not_held_back(world, outside, egress):
-    address = await world.add_service("log", "b", OPEN, ports=[{"port": 80, "protocol": "UDP"}])
-    with (
-        world.node.new_socket(socket.SOCK_DGRAM, "b") as server,
-        world.node.new_socket(socket.SOCK_DGRAM, "a") as client,
-    ):
-        server.bind(("0.0.0.0", 80))
-        client.sendto(b"hello", (address, 80))
-        assert await asyncio.get_running_loop().sock_recv(server, 9) == b"hello"
+async def test_datagrams_reach_an_outside_endpoint_and_come_back(world, outside, egress, monkeypatch):
+    loop, dialed = asyncio.get_running_loop(), []
 
+    def connect(host: str, port: int) -> socket.socket:
+        dialed.append((host, port))
+        return connect_local_datagrams(*server.getsockname())
+
+    monkeypatch.setattr(gateways, "connect_local_datagrams", connect)
+    address = await world.add_service("log", OPEN, ports=[{"port": 80, "protocol": "UDP"}])
+    with open_port("127.0.0.1", 0, "UDP") as server, world.node.new_socket(socket.SOCK_DGRAM, "a") as client:
+        client.connect((address, 80))
+        client.send(b"hello")
+        data, sender = await asyncio.to_thread(receive, server)
+        server.sendto(data.upper(), sender)
+        assert await loop.sock_recv(client, 9) == b"HELLO"
+    assert dialed == [(OPEN, 80)]
+
+
+def receive(server: socket.socket) -> tuple[bytes, tuple[str, int]]:
+    server.settimeout(WAIT_S)
+    return server.recvfrom(9)
+
+
+async def test_the_api_server_is_not_held_back(world, outside, egress):
     spec = (await world.client.get("services", "kubernetes", "default"))["spec"]
     reader, writer = await world.node.connect(spec["clusterIP"], spec["ports"][0]["port"], "a")
     with closing(writer):

@@ -15,7 +15,14 @@ import pytest
 
 from apiserver.protocols.forwarding import connect_socket
 from apiserver.real_nodes.policies import find_obstacle
-from apiserver.real_nodes.runtimes.node_network import forward_egress, handshakes, open_namespace, packets
+from apiserver.real_nodes.runtimes.node_network import (
+    allow_egress,
+    forward_egress,
+    handshakes,
+    open_namespace,
+    packets,
+    set_service_network,
+)
 from kvcluster.support.concurrency.tasks import Nursery, run_all
 from tests.apiserver.real_nodes.markers import needs_nftables
 from tests.apiserver.real_nodes.runtimes.conftest import find_user
@@ -87,6 +94,52 @@ async def talk(sock: socket.socket, host: str, port: int) -> None:
         writer.write(b"hello")
         writer.write_eof()
         assert await reader.read() == b"hello"
+
+
+async def test_only_the_service_network_of_the_cluster_stays_inside(node, outside):
+    await talk(allow_egress(node.new_socket()), "10.100.0.5", 80)
+    await set_service_network(node, "10.100.0.0/16")
+    await talk(allow_egress(node.new_socket()), "10.96.0.5", 80)
+    inside = await node.run("nft", "list", "set", "ip", "outgoing", "inside")
+    assert b"10.100.0.0/16" in inside
+
+
+async def test_a_syn_that_the_listener_has_dropped_is_sent_again(new_socket, outside, monkeypatch):
+    """The first SYN with a verdict is lost, as when a burst has filled the listener's queue."""
+    send, verdicts = handshakes.Handshakes._send, []
+
+    def lose_first(self, syn, verdict):
+        verdicts.append(verdict)
+        if len(verdicts) > 1:
+            send(self, syn, verdict)
+
+    monkeypatch.setattr(handshakes.Handshakes, "_send", lose_first)
+    async with asyncio.timeout(WAIT_S):
+        await talk(new_socket(), OUTSIDE, 80)
+    assert outside.dialed.qsize() == 1
+
+
+async def test_a_connection_beyond_the_limit_waits_for_a_pending_one(new_socket, outside, monkeypatch):
+    monkeypatch.setattr(handshakes, "MAX_ATTEMPTS", 1)
+    on_syn, has_arrived = handshakes.Handshakes._on_syn, asyncio.Event()
+
+    def observe(self, syn):
+        on_syn(self, syn)
+        if syn.destination == OUTSIDE:
+            has_arrived.set()
+
+    async def end_the_first():
+        await has_arrived.wait()
+        await asyncio.sleep(0)  # an attempt would dial now
+        assert outside.dialed.empty()
+        outside.responds.set()
+
+    async def talk_second():
+        assert await outside.dialed.get() == SILENT
+        await talk(new_socket(), OUTSIDE, 80)
+
+    monkeypatch.setattr(handshakes.Handshakes, "_on_syn", observe)
+    await run_all(talk(new_socket(), SILENT, 80), talk_second(), end_the_first())
 
 
 async def test_a_closed_port_rejects_the_connection_until_it_is_opened(new_socket, outside):

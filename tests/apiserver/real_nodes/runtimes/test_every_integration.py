@@ -10,9 +10,11 @@ import shutil
 import socket
 import tarfile
 from contextlib import suppress
+from functools import partial
 
 import pytest
 
+from apiserver.nodes.prober import ProbeTarget, send_probe
 from apiserver.nodes.runtime import DeviceNode, DnsConfig, Limits, Mount, PortMapping, RuntimeFailure, Security
 from apiserver.real_nodes.runtimes.cri import ImageArchives, import_archive
 from apiserver.real_nodes.runtimes.cri.archives import write_archive
@@ -40,6 +42,17 @@ async def test_an_unknown_runtime_handler_is_rejected(pods):
         await pods.open(runtime_handler="runsc")
     await pods.open(runtime_handler="runc")
     assert await pods.output("echo", "it runs") == ["it runs"]
+
+
+async def test_a_pod_with_host_network_has_the_hostname_that_the_kubelet_gives_it(pods):
+    await pods.open("node-7", host_network=True)
+    assert await pods.output("sh", "-c", "hostname; echo $HOSTNAME") == ["node-7"] * 2
+
+
+async def test_a_closed_port_of_a_probe_is_described_by_its_cause(pods):
+    target = ProbeTarget(partial(pods.runtime.connect, await pods.open()), pods.sandbox.ip, {})
+    failure = await send_probe(target, {"tcpSocket": {"port": free_ports(1)[0]}}, WAIT_S)
+    assert failure.message.endswith("connect: connection refused")
 
 
 # The environment of a container ---------------------------------------------------------------------------------------

@@ -123,7 +123,7 @@ with socket.create_connection(("198.51.100.7", 443)) as outside:
 
 
 @needs_nft
-async def test_a_probe_of_an_outside_address_does_not_pass_because_of_the_forwarding(node):
+async def test_a_socket_of_this_process_has_no_egress_by_default(node):
     await forward_egress(node)
     with pytest.raises(OSError, match="nreachable|Errno 101"):
         await node.connect("198.51.100.7", 443)

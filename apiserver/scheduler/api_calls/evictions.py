@@ -6,9 +6,11 @@ Upstream: pkg/scheduler/framework/preemption.
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterable
 
 from apiserver.client import Client, EventRecorder
 from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.meta import build_conditions_patch
 from apiserver.scheduler.api_calls.reports import build_condition
@@ -16,6 +18,12 @@ from apiserver.scheduler.cache.pod_info import PodInfo
 from kvcluster.support.timing.clock import Clock
 
 log = logging.getLogger(__name__)
+
+
+def select_evicted(victims: Iterable[PodInfo]) -> list[PodInfo]:
+    """Returns the victims that a preemption deletes. Since 1.35, it leaves alone those that are already terminating."""
+    skips_terminating = is_enabled("TerminatingVictimsSkipped")
+    return [victim for victim in victims if not (skips_terminating and victim.is_terminating)]
 
 
 async def evict(

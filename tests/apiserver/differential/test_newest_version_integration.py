@@ -16,8 +16,12 @@ from apiserver import ApiServerConfig
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
 from tests.apiserver.differential import recordings
+from tests.apiserver.differential.histories.replay import replay as replay_histories
 from tests.apiserver.differential.kinds.run import replay_file
 from tests.apiserver.differential.request_heads import run as request_heads
+from tests.apiserver.differential.scheduler.replay import replay as replay_decisions
+from tests.apiserver.differential.scheduler_extenders.player import replay as replay_extenders
+from tests.apiserver.differential.scheduler_queue.player import replay as replay_queue
 from tests.apiserver.differential.services import run as services
 from tests.apiserver.differential.services.session import NETWORKS
 from tests.apiserver.differential.versions import comparing
@@ -70,3 +74,26 @@ async def test_webhooks():
             for scenario in recordings.load(path):
                 report.add(scenario, await player.play(scenario))
     assert not report.differences, str(report)
+
+
+def test_the_scheduling_queue():
+    """The scenario ends before a step at which only our scheduler tries a pod again, and so updates its message."""
+    with recorded("scheduler_queue") as path:
+        for recording in recordings.load(path):
+            assert not replay_queue(recording)
+
+
+async def test_scheduler_extenders():
+    with recorded("scheduler_extenders") as path:
+        for recording in recordings.load(path):
+            assert not await replay_extenders(recording)
+
+
+def test_histories_of_workloads():
+    with recorded("histories") as path:
+        assert [str(outcome) for outcome in replay_histories(list(recordings.load(path))) if outcome.differences] == []
+
+
+def test_scheduling_decisions():
+    with recorded("scheduler") as path:
+        assert [str(each) for recording in recordings.load(path) for each in replay_decisions(recording)] == []

@@ -14,6 +14,7 @@ from apiserver.objects import api
 from apiserver.objects.kinds.certificates.signers import max_expiration_s, validate_signer, validate_user_annotations
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import check_all, conditions, immutable_fields
+from apiserver.objects.kinds.metadata import is_new
 from apiserver.objects.kinds.resource import field_reader
 from apiserver.objects.kinds.strategy import default_fields, empty_status, replace_only_status
 from apiserver.objects.kinds.tables import NAME, column, format_labels, table_of
@@ -195,7 +196,7 @@ RESOURCE = declare(
     prepare_create=empty_status,
     status_reset_fields={"f:spec": {}, "f:metadata": {}},
     prepare_status_update=replace_only_status,
-    validate=_validate,
+    validate=lambda request: _validate(request) if is_new(request) else [],  # an update cannot change the spec
     validate_update=immutable_fields("spec"),
     validate_status=_validate_status,
 )

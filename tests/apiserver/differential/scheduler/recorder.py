@@ -13,6 +13,7 @@ kubelets run. The recorder gives each bound pod its own start time, so that no c
 from __future__ import annotations
 
 import asyncio
+import json
 from collections.abc import AsyncIterator, Iterable
 from copy import deepcopy
 from datetime import UTC, datetime, timedelta
@@ -40,7 +41,7 @@ _API_FLAGS = (
     "--enable-priority-and-fairness=false",
 )
 _SCHEDULER_FLAGS = [
-    "--vmodule=schedule_one=10,default_preemption=5,preemption=5,eventhandlers=4,binder=4",
+    "--vmodule=schedule_one=10,default_preemption=5,preemption=5,executor=2,eventhandlers=4,binder=4",
     # Without these gates, a pod is not retried before its backoff has passed, and the victims are deleted before the pod's
     # condition is written. ../scheduler_queue compares the schedulers with the default gates.
     "--feature-gates=SchedulerPopFromBackoffQ=false,SchedulerAsyncPreemption=false",
@@ -253,6 +254,12 @@ class Recorder:
         for message, values in lines:
             if message == "Pod is a potential preemption victim on node":
                 candidates.setdefault(values["node"], []).append(values["pod"])
+            elif message == "Pods are potential preemption victims on node":  # 1.37 lists them in one line
+                names = [
+                    f"{pod['namespace']}/{pod['name']}" if isinstance(pod, dict) else pod
+                    for pod in json.loads(values["pods"])
+                ]
+                candidates.setdefault(values["node"], []).extend(names)
             elif message == "Preemptor Pod preempted victim Pod":
                 victims.append(values["victim"])
         return Decision(

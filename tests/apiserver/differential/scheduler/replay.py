@@ -13,6 +13,7 @@ from typing import Any, NamedTuple
 from apiserver.client import Object
 from apiserver.features import find_features, using_features
 from apiserver.scheduler import CycleState, PodInfo, parse_config
+from apiserver.scheduler.api_calls.evictions import select_evicted
 from apiserver.scheduler.cache.cache import Cache
 from apiserver.scheduler.cache.pod_info import nomination_of
 from apiserver.scheduler.cycle.cycle import SchedulingCycle
@@ -91,7 +92,7 @@ def _decide(cycle: SchedulingCycle, pod: PodInfo) -> tuple[Decision, CycleState]
         decision = Decision(
             message=result.reason,
             nominated=nomination_of(pod.pod) if nomination.node_name is None else nomination.node_name,
-            victims=sorted(victim.name for victim in nomination.victims),
+            victims=sorted(victim.name for victim in select_evicted(nomination.victims)),
             candidates=candidates,
         )
         return decision, result.state

@@ -102,6 +102,8 @@ async def _replay(clock: VirtualClock, name: str, steps: list[Any], preemptions:
                 if fields:
                     return [f"scenario {name}, step {number} ({' '.join(step[:3])}): {field}" for field in fields]
             our_preemptions = await read_preemptions(client)
+            if compared_version() >= "1.36":  # kube-scheduler has lost the `related` object of these Events
+                our_preemptions = sorted({f"{each.partition(' by ')[0]} by None" for each in our_preemptions})
             if our_preemptions != preemptions:
                 return [f"scenario {name}, Events: real {preemptions}, ours {our_preemptions}"]
             return []

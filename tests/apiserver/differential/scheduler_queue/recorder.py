@@ -24,7 +24,7 @@ from tests.apiserver.differential.scheduler_queue.scenarios import (
 )
 from tests.helpers import builders
 
-_FLAGS = ["--vmodule=schedule_one=3,default_binder=3,preemption=2,eventhandlers=4"]
+_FLAGS = ["--vmodule=schedule_one=3,default_binder=3,preemption=2,executor=2,eventhandlers=4"]
 _ATTEMPT = "Attempting to schedule pod"
 _FAILED = "Updating pod condition and nominated node name"
 _STARTS_AND_ENDS = {

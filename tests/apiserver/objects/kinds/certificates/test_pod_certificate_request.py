@@ -65,7 +65,7 @@ then status.conditions = [{{"type": "Denied", "status": "True", "reason": "No", 
 
 PodCertificateRequest
 then status.conditions = [{{"type": "Denied", "status": "False", "reason": "No", "lastTransitionTime": "2026-01-01T00:00:00Z"}}]
-> status.conditions[0].status: Unsupported value: "False": supported values: "True"
+> status.conditions.[0].status: Unsupported value: "False": supported values: "True"
 
 PodCertificateRequest
 then status.notAfter = "2026-01-01T00:00:00Z"

@@ -7,6 +7,9 @@
 
 Only the first put is unconditional. So a put that is applied late, or that of a replica which is shutting down, never replaces
 the value of a successor. The revocation of the lease deletes the key, and spares a key that another client has overwritten.
+
+A lease that the client has given up in an outage may still hold the key afterward, because a new leader renews all leases.
+So a new session takes the key over from the earlier ones. Otherwise the key would outlast the block.
 """
 
 from __future__ import annotations
@@ -51,6 +54,8 @@ class Registration:
         self._block: Block | None = None
         self._failures = 0
         """The number of sessions that have ended since the key was last known to exist."""
+        self._leases: set[int] = set()
+        """The leases of this registration that may hold the key."""
 
     async def __aenter__(self) -> None:
         if self._first_put is not None:
@@ -93,10 +98,16 @@ class Registration:
         session = Session(self._client, ttl_s=self._ttl_s)
         session._origin = Origin(self._client)  # as for a lock, `close` then ends the session and revokes its lease
         async with session, Mirror(self._client, self._key) as mirror:
+            self._leases.add(session.lease)
             if not first_put.done():
                 await self._client.put(self._key, self._value, lease=session.lease)
                 if not first_put.done():  # unless the server has stopped meanwhile
                     first_put.set_result(None)
+            elif (kv := (await self._client.get(self._key)).kv) is not None and kv.lease in self._leases:
+                await self._client.put_if(self._key, self._value, mod_revision=kv.mod_revision, lease=session.lease)
+                self._failures = 0
+            self._leases = {session.lease}
+
             while True:
                 with suppress(TransientError):  # the key exists, so the session must not end
                     await mirror.sync()

@@ -173,6 +173,21 @@ def test_a_mirror_and_a_registration_outlast_an_outage_that_is_longer_than_the_t
     in_virtual_time(main())
 
 
+def test_the_end_of_a_registration_deletes_a_key_that_has_outlasted_an_outage_with_its_old_lease():
+    async def main():
+        async with open_store(1) as (cluster, client):
+            async with client.register(b"a", b"up", ttl_s=20):
+                created = (await client.get(b"a")).kv.create_revision
+                await cluster.member(0).kill()
+                await asyncio.sleep(PATIENCE_S)  # the client gives up the lease, and then its revocation
+                await cluster.member(0).start()  # the store gives the lease its whole TTL again
+                await asyncio.sleep(10)
+                assert (await client.get(b"a")).kv.create_revision == created
+            assert not await client.get(b"a")
+
+    in_virtual_time(main())
+
+
 @pytest.mark.parametrize(
     ("fault", "error_class", "may_be_applied"),
     [

@@ -25,8 +25,11 @@ _STORE_OUTPUT = re.compile(rb"\A\Z|\Aserving on |kvcluster[.:/]")
 
 
 def is_own_log(path: Path) -> bool:
-    if path.with_suffix(LOCK_SUFFIX).exists():
-        return True
+    return path.with_suffix(LOCK_SUFFIX).exists() or is_store_log(path)
+
+
+def is_store_log(path: Path) -> bool:
+    """Returns whether a log is recognized without its lock file. Only such a log may outlast its cluster."""
     head = None if path.name == API_SERVER_LOG else _read_private_head(path)
     return head is not None and _STORE_OUTPUT.search(head) is not None
 

@@ -31,6 +31,7 @@ from kvcluster.peer.handshake import fetch_membership
 from kvcluster.peer.secret import read_secret
 from kvcluster.support.files.private_files import TEMP_SUFFIX
 from kvcluster.support.process.child import read_log
+from kvcluster.support.process.daemon import LOCK_SUFFIX
 from kvcluster.support.process.inspection import is_alive, is_paused
 from tests.helpers.ports import free_ports
 from tests.helpers.processes import delay_sigstop
@@ -500,3 +501,16 @@ async def test_members_advertise_a_host_name_and_listen_on_its_address(tmp_path:
         flags = cluster.members[0].flags
     assert urlsplit(flags["advertise-client-urls"]).hostname == "127.1"
     assert urlsplit(flags["listen-client-urls"]).hostname == "127.0.0.1"
+
+
+async def test_down_keeps_no_log_that_the_next_cluster_would_take_for_a_file_of_the_user(tmp_path: Path):
+    directory = StateDir(tmp_path / "state")
+    async with directory.claim():
+        for name, content in [("apiserver", ""), ("m0", "serving on a port"), ("m1", "Segmentation fault")]:
+            (directory.path / f"{name}{LOCK_SUFFIX}").touch()
+            (directory.path / f"{name}.log").touch(mode=0o600)
+            (directory.path / f"{name}.log").write_text(content)
+    await terminate_cluster(directory, keep_logs=True)
+    assert os.listdir(directory.path) == ["m0.log"]
+    async with directory.claim():
+        assert directory.has_record()

@@ -13,6 +13,7 @@ from kvcluster.config import MEMBER_FILE
 from kvcluster.errors import ConfigError
 from kvcluster.support.files.own_dir import open_without_link, read_own_file
 from kvcluster.wal import (
+    DISK_ALARM,
     LOCK_FILE,
     RESERVE,
     SYNCED,
@@ -28,16 +29,17 @@ CLUSTER_FILE = "members.json"
 RESTORE_MARK = "restore.kvcluster-unfinished"
 """It is the first file that a restore creates, and the last one that it removes. No user would choose this name."""
 CHUNK_BYTES = 1 << 20
+_WRITTEN_WHOLE = (MEMBER_FILE, SYNCED, RESERVE, DISK_ALARM)
 
 
 def is_draft_name(name: str) -> bool:
     """Returns whether a member gives this name to a file while it writes that file."""
     final = name.removesuffix(UNFINISHED_SUFFIX)
-    return final != name and (final in (MEMBER_FILE, SYNCED, RESERVE) or is_snapshot_name(final))
+    return final != name and (final in _WRITTEN_WHOLE or is_snapshot_name(final))
 
 
 def is_member_file_name(name: str) -> bool:
-    fixed = (MEMBER_FILE, SYNCED, RESERVE, LOCK_FILE)
+    fixed = (*_WRITTEN_WHOLE, LOCK_FILE)
     return name in fixed or is_segment_name(name) or is_snapshot_name(name) or is_draft_name(name)
 
 

@@ -55,7 +55,7 @@ These requests are small, and it is four times the preallocation (files.py).
 """
 _NO_SPACE = (errno.ENOSPC, errno.EDQUOT)
 RESERVE = "reserve"
-_DISK_ALARM = "disk-alarm"
+DISK_ALARM = "disk-alarm"
 
 
 class DiskStorage:
@@ -123,7 +123,7 @@ class DiskStorage:
         """The size of the newest snapshot on the disk."""
         self.saves_only_on_request = False
         """Set by the driver while space is short. Only a snapshot for `request_snapshot` is then written."""
-        self.has_disk_alarm = _DISK_ALARM in names
+        self.has_disk_alarm = DISK_ALARM in names
         """Whether the NOSPACE alarm is due to a full disk. `set_disk_alarm` sets it, and it survives a restart."""
         self.estimate_snapshot_bytes: Callable[[], int] = lambda: MAX_LOG_BYTES
         """Set by the driver. Estimates the size of a new snapshot, which is due earlier if the store has shrunk."""
@@ -267,9 +267,9 @@ class DiskStorage:
         self.has_disk_alarm = is_active
         with suppress(OSError):  # if this fails, the flag is lost at the next restart
             if is_active:
-                self._files.write(_DISK_ALARM, [])
+                self._files.write(DISK_ALARM, [])
             else:
-                self._files.remove(_DISK_ALARM)
+                self._files.remove(DISK_ALARM)
 
     # ---- may run on other threads ----
 

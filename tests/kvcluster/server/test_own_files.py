@@ -100,7 +100,9 @@ def test_a_second_restore_deletes_no_file_of_the_user(tmp_path, name):
     assert (tmp_path / name).exists()
 
 
-@pytest.mark.parametrize("name", ["20270105.log", "synced", "reserve", "lock", "member.json.unfinished", "member.json"])
+@pytest.mark.parametrize(
+    "name", ["20270105.log", "synced", "reserve", "disk-alarm", "lock", "member.json.unfinished", "member.json"]
+)
 def test_a_new_member_rejects_a_file_with_one_of_its_names(tmp_path, name):
     (tmp_path / name).write_text("{}")
     with pytest.raises((ConfigError, CorruptLogError), match=name):

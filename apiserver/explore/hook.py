@@ -116,7 +116,7 @@ def explore_cluster(
         return conclude_plan(exploration._replace(notes=list(filter(None, notes))), check=check)
     notes.append(describe_limitations(chosen.deployment, command.arguments[0]))
     if chosen.deployment is not None:
-        notes.append(describe_unapplied_fields(chosen.deployment, calls_readiness_probe=False))
+        notes.append(describe_unapplied_fields(chosen.deployment, calls_probes=False))
     notes += [
         thread_of(kube).run(find_address_warning, backend, chosen.deployment),
         thread_of(kube).run(find_policy_warning, backend, chosen.deployment),

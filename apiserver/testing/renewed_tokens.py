@@ -42,12 +42,14 @@ class RenewedToken:
 
     Attributes:
         first: The token that was issued.
+        lifetime_s: For how long it was requested; inf if it lasts for days.
         current: The latest token.
         writers: Each is called after a renewal, and writes `current` to the client's files.
         timer: The timer of the next renewal, if there is one.
     """
 
-    def __init__(self, first: str) -> None:
+    def __init__(self, first: str, lifetime_s: float = inf) -> None:
+        self.lifetime_s = lifetime_s
         self.first = self.current = first
         self.writers: list[Callable[[], object]] = []
         self.timer: TimerHandle | None = None
@@ -67,9 +69,9 @@ class RenewedTokens:
         self._current: dict[str, RenewedToken] = {}
         self._replaced: dict[str, tuple[str, float]] = {}  # the first token, and the end of the grace period
 
-    def keep(self, token: str) -> RenewedToken:
+    def keep(self, token: str, lifetime_s: float = inf) -> RenewedToken:
         """Renews a token until `release`. Without `writers`, its client keeps the token, which then never expires."""
-        series = self._current[token] = RenewedToken(token)
+        series = self._current[token] = RenewedToken(token, lifetime_s)
         self._schedule(series)
         return series
 
@@ -102,7 +104,7 @@ class RenewedTokens:
 
     def _schedule(self, series: RenewedToken) -> None:
         max_lifetime_s = self._find_issuer().max_seconds or inf
-        delay_s = min(RENEW_AFTER_S, RENEW_AFTER_FRACTION * max_lifetime_s)
+        delay_s = min(RENEW_AFTER_S, RENEW_AFTER_FRACTION * min(series.lifetime_s, max_lifetime_s))
         series.timer = self._timers.call_later(delay_s, self._renew, series)
 
     def _renew(self, series: RenewedToken) -> None:

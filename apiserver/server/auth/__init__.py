@@ -34,6 +34,7 @@ from apiserver.server.auth.service_account_tokens import (
     EXTENDED_SECONDS,
     MAX_SECONDS,
     MIN_SECONDS,
+    WARN_ONLY_SECONDS,
     InvalidTokenError,
     ServiceAccountTokens,
     find_token_id,

@@ -131,6 +131,7 @@ class OperatorPod(ProcessPod):
         self._deployment = deployment
         self._executable = executable
         self._pod = pod
+        self._owns_pod = pod is not None
         self._route = route or self.dial
         self._services: PodServices | None = None
 
@@ -144,7 +145,7 @@ class OperatorPod(ProcessPod):
         """One sentence on the fields of the Deployment that do not apply under `run_operator`; "" if there are none."""
         if self._deployment is None:
             return ""
-        return describe_unapplied_fields(self._deployment, calls_readiness_probe=not find_host_pod_obstacle())
+        return describe_unapplied_fields(self._deployment, calls_probes=not find_host_pod_obstacle())
 
     @property
     def blocking_webhook(self) -> str:

@@ -4,6 +4,7 @@ process_pod     the pod: it starts and kills a process, with the container's var
 process         the command as a subprocess that is never orphaned
 supervision     passes a kubelet's signals and probes on to a process
 readiness       says whether a process is ready, and which process gets the call of a webhook
+liveness        says when the startup and liveness probes restart it
 output_pipe     appends the output of a process to its file
 output          follows these files
 launcher        the pod rule `run`: one process for each run of a container

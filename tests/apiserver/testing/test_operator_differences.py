@@ -19,31 +19,32 @@ IPV4, IPV6 = "10.96.0.0/16", "fd00:10:96::/112"
 
 
 @pytest.mark.parametrize(
-    ("container", "pod", "calls_readiness_probe", "fields"),
+    ("container", "pod", "calls_probes", "fields"),
     [
         ({"resources": {"requests": {"cpu": "1"}}}, {"securityContext": {}}, True, ""),
         ({"readinessProbe": HTTP}, {}, True, ""),
         ({"readinessProbe": HTTP}, {}, False, "readinessProbe."),
         ({"readinessProbe": EXEC}, {}, True, "readinessProbe."),
-        ({"startupProbe": HTTP, "livenessProbe": HTTP}, {}, True, "startupProbe, livenessProbe."),
+        ({"startupProbe": HTTP, "livenessProbe": HTTP}, {}, False, "startupProbe, livenessProbe."),
+        ({"startupProbe": EXEC, "livenessProbe": HTTP}, {}, True, "startupProbe."),
         ({"resources": LIMITS, "securityContext": NOT_ROOT}, {}, True, "resources.limits, securityContext."),
         ({}, {"resources": LIMITS, "securityContext": NOT_ROOT}, True, "resources.limits, securityContext."),
     ],
 )
 def test_only_fields_that_are_set_and_do_not_apply_are_named(
-    container: dict[str, Any], pod: dict[str, Any], calls_readiness_probe: bool, fields: str
+    container: dict[str, Any], pod: dict[str, Any], calls_probes: bool, fields: str
 ):
     operator = deployment("mirror")
     spec = operator["spec"]["template"]["spec"]
     spec.update(pod)
     spec["containers"][0].update(container)
-    sentence = describe_unapplied_fields(operator, calls_readiness_probe=calls_readiness_probe)
+    sentence = describe_unapplied_fields(operator, calls_probes=calls_probes)
     assert sentence.partition(": ")[2] == fields
 
 
 def test_the_report_names_the_fields_that_do_not_apply():
     manifests = installation()
-    manifests[1]["spec"]["template"]["spec"]["containers"][0].update(livenessProbe=HTTP, resources=LIMITS)
+    manifests[1]["spec"]["template"]["spec"]["containers"][0].update(livenessProbe=EXEC, resources=LIMITS)
     with (
         LocalCluster(apply=manifests) as kube,
         pytest.raises(AssertionError, match="do not apply to its process: livenessProbe, resources.limits."),

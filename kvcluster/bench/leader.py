@@ -8,10 +8,8 @@ from __future__ import annotations
 from dataclasses import replace
 
 from kvcluster import pb
-from kvcluster.bench.channels.connections import STATUS, LoadError, open_channels
+from kvcluster.bench.channels.connections import MEMBER_LIST, STATUS, LoadError, open_channels
 from kvcluster.bench.plan import Plan
-
-MEMBER_LIST = "/etcdserverpb.Cluster/MemberList"
 
 
 async def target_leader(plan: Plan) -> Plan:

@@ -25,6 +25,7 @@ from kvcluster.wire import CLIENT_LIMITS, ClientStream, Outcome, Pipeline, WireL
 PUT = "/etcdserverpb.KV/Put"
 RANGE = "/etcdserverpb.KV/Range"
 STATUS = "/etcdserverpb.Maintenance/Status"
+MEMBER_LIST = "/etcdserverpb.Cluster/MemberList"
 CONNECT_TIMEOUT_S = 5.0
 """It allows for two retransmitted SYNs (after 1 and 3 s), when many connections open at once. Then the attempt fails."""
 _REVISION_TAG = b"\x18"

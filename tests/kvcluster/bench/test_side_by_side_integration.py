@@ -10,8 +10,9 @@ from dataclasses import replace
 import pytest
 
 from apiserver import LocalCluster
-from kvcluster import AsyncCluster
+from kvcluster import AsyncCluster, Server, ServerConfig
 from kvcluster.bench import LoadError, Plan, ServerProcess, build_result, run_plan
+from kvcluster.bench.clusters import check_one_cluster
 from kvcluster.bench.report import compare_text, parse_gate_condition
 from kvcluster.bench.report.compare import Side
 from kvcluster.bench.report.side_by_side import compare_side_by_side, judge_cpu
@@ -90,6 +91,23 @@ async def test_two_stores_are_not_taken_for_one_cluster():
         with pytest.raises(LoadError, match="belong to different clusters"):
             await run_plan(Plan(workload="watch", endpoints=[await first.listen(), await second.listen()]))
         assert not await first.client().range(prefix=b"")
+
+
+def build_server(port):
+    urls = (f"http://127.0.0.1:{port}",)
+    peer_urls = (f"http://127.0.0.1:{free_ports(1)[0]}",)
+    return Server(ServerConfig(listen_client_urls=urls, advertise_client_urls=urls, listen_peer_urls=peer_urls))
+
+
+async def test_two_servers_with_the_default_ids_are_not_taken_for_one_member():
+    ports = free_ports(2)
+    async with build_server(ports[0]) as first, build_server(ports[1]) as second:
+        await first.ready()
+        await second.ready()
+        assert (await first.client().status()).member_id == (await second.client().status()).member_id
+        with pytest.raises(LoadError, match="belong to different clusters"):
+            await run_plan(Plan(workload="put", total=2, endpoints=[f"127.0.0.1:{port}" for port in ports]))
+        await check_one_cluster(Plan(workload="put", endpoints=[f"127.0.0.1:{ports[0]}", f"localhost:{ports[0]}"]))
 
 
 async def test_two_api_servers_are_not_taken_for_one_cluster():

@@ -23,13 +23,13 @@ from apiserver.client.silence import SilenceDetector
 from apiserver.client.transport import LineStream, Pairs, TransportResponse
 from apiserver.errors import ServerUnreachableError
 from apiserver.objects.meta import split_lines
-from apiserver.protocols.proxy_variables import choose_proxy
 from kvcluster.support.configuration.argument_types import checked
 from kvcluster.support.http_writes import IdleCheckingConnector, send_writes_once
 from kvcluster.support.kubeconfig import Kubeconfig, KubeconfigError
 from kvcluster.support.kubeconfig.renewal import RenewedCredentials
 from kvcluster.support.security.trust import build_client_context
 from kvcluster.support.sockets.dialing import new_tcp_socket
+from kvcluster.support.sockets.proxy_variables import choose_proxy
 from kvcluster.support.sockets.tunnels import open_tunnel
 from kvcluster.support.timing.timers import LoopClock, TimerClock
 

@@ -5,7 +5,6 @@ requesting      its client side: a request on a connection that the caller keeps
 web_sockets     the server side of a WebSocket
 spdy            SPDY, the protocol of `kubectl exec` and `port-forward`, sans I/O
 forwarding      TCP and UDP port forwarding from the host
-proxy_variables the HTTP proxy that HTTPS_PROXY and NO_PROXY choose for a URL
 descriptors     reading of pipes and terminals
 kubelet_socket  the Unix socket through which the API server reaches a local kubelet
 pod_usage       the CPU and memory usage of pods, as a kubelet reports it

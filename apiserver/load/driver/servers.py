@@ -21,7 +21,6 @@ from apiserver.load.driver.connection import CLOSED, Connection, Request, Respon
 from apiserver.load.driver.encodings import JSON, describe_failure
 from apiserver.load.driver.failover import Failover, ServerState
 from apiserver.load.driver.http2 import NOT_PROCESSED, Http2Connection, Stream
-from apiserver.protocols.proxy_variables import choose_proxy
 from kvcluster.bench import LoadError, Plan
 from kvcluster.bench.driver import DriverContext
 from kvcluster.support.files.user_files import read_file, read_text_file
@@ -30,6 +29,7 @@ from kvcluster.support.kubeconfig.loading import add_user
 from kvcluster.support.kubeconfig.renewal import RenewedCredentials
 from kvcluster.support.security.trust import build_client_context, load_ca_bundle
 from kvcluster.support.sockets.dialing import dial_protocol
+from kvcluster.support.sockets.proxy_variables import choose_proxy
 from kvcluster.support.sockets.tunnels import open_tunnel
 
 USER_AGENT = "kvcluster-load"

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator, Sequence
 from urllib.parse import urlsplit
 
 from apiserver.objects.meta import Object
-from apiserver.protocols.proxy_variables import choose_proxy, network_contains, parse_address
+from kvcluster.support.sockets.proxy_variables import choose_proxy, network_contains, parse_address
 
 
 class Egress:

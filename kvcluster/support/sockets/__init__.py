@@ -2,6 +2,7 @@
 
 dialing       outgoing TCP connections, and TCP keepalive
 proxies       `no_proxy` for the clients of a local cluster
+proxy_variables  the HTTP proxy that HTTPS_PROXY and NO_PROXY choose for a URL
 listening     listening sockets, and the open file limit
 local_socket  Unix sockets, or their substitute on systems without them
 host_sockets  how systems differ in their ports and socket paths

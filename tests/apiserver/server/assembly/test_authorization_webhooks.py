@@ -98,7 +98,7 @@ async def test_the_status_in_the_body_decides_whether_a_failure_is_retried(start
 
 
 async def test_a_webhook_on_a_node_is_reached_without_the_proxy(start, webhook, monkeypatch):
-    monkeypatch.setattr("apiserver.protocols.proxy_variables._ALWAYS_DIRECT", ())  # the webhook is on loopback
+    monkeypatch.setattr("kvcluster.support.sockets.proxy_variables._ALWAYS_DIRECT", ())  # the webhook is on loopback
     monkeypatch.setenv("HTTP_PROXY", "http://127.0.0.1:1")
     monkeypatch.setenv("NO_PROXY", "other.test")
     server = await start(webhook.access)

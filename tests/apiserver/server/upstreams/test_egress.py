@@ -13,7 +13,6 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from apiserver import AccessConfig
-from apiserver.protocols.proxy_variables import choose_proxy
 from apiserver.server.admission.webhooks import CallError
 from apiserver.server.auth.authentication_config import load_authentication_config
 from apiserver.server.configuration import oidc_issuers
@@ -23,6 +22,7 @@ from kvcluster.support.concurrency.tasks import Tasks, race
 from kvcluster.support.kubeconfig import load_kubeconfig, renewal
 from kvcluster.support.security.pki import issue_client, issue_serving, write_pair
 from kvcluster.support.security.trust import load_certificate
+from kvcluster.support.sockets.proxy_variables import choose_proxy
 from kvcluster.support.timing.timers import LoopClock
 from tests.apiserver.server.assembly.test_oidc import Provider
 from tests.helpers.exec_plugins import exec_credential, exec_user

@@ -38,7 +38,7 @@ class InitialObjects:
         from apiserver.server.assembly.server import list_builtin_kinds  # noqa: PLC0415 - the server is slow to load
 
         kinds = list_builtin_kinds(config) + list_custom_kinds([*stored_crds, *map(orjson.loads, self._applied.crds)])
-        return render_charts(install, "default", f"v{features_of(config).release}", kinds)
+        return render_charts(install, "default", f"v{features_of(config).release}", kinds, may_reuse=True)
 
     @property
     def is_empty(self) -> bool:

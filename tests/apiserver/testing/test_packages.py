@@ -71,6 +71,21 @@ def test_a_chart_is_rendered_without_the_users_cluster(chart: Path, helm: Path, 
         assert "--namespace ops --kube-version v1.35." in call["data"]["arguments"]
 
 
+def test_the_argument_renders_an_unchanged_chart_once_and_the_method_each_time(chart: Path, helm: Path):
+    helm.write_text(f'#!/bin/sh\necho "{REPORT.replace("$*", "$$")}"')  # each call renders its own PID
+
+    def start() -> str:
+        with LocalCluster(nodes=0, install=chart) as kube:
+            return kube.get("configmap/call")["data"]["arguments"]
+
+    first = start()
+    assert start() == first
+    (chart / "values.yaml").write_text("replicas: 2")
+    assert start() != first
+    with LocalCluster(nodes=0) as kube:
+        assert kube.install(chart)[0]["data"] != kube.install(chart)[0]["data"]
+
+
 def test_an_error_of_helm_says_how_to_pass_values(chart: Path, helm: Path):
     helm.write_text("#!/bin/sh\necho 'Error: image is required' >&2; exit 1")
     with pytest.raises(ManifestError, match="cannot render the chart: image is required\nTo set values.*--values FILE"):

@@ -94,6 +94,7 @@ class Situation:
         moved_real_s: When the clock last skipped.
         is_parked: Whether an `advance` has ended, and nothing has asked for the pending brief steps since (parking.py).
         is_settling: Whether a `settle` is running that gives clients their time to react.
+        horizon_s: Work that is due only at this time or later does not keep the running `settle` calls waiting.
         is_step_awaited: Whether a request cannot be served before a brief step ends. The request may come from a callee.
         awaits_observer: Whether work waits in real time for a client, as with `delays="observed"`.
         holds: The calls into users' code.
@@ -114,6 +115,7 @@ class Situation:
     moved_real_s: float = -inf
     is_parked: bool = False
     is_settling: bool = False
+    horizon_s: float = inf
     is_step_awaited: bool = False
     awaits_observer: bool = False
     holds: Sequence[Hold] = ()
@@ -206,7 +208,7 @@ def choose_move(situation: Situation) -> Move:
         return Stay.ARRIVED if situation.target_s <= situation.now_s else Skip(situation.target_s, is_brief=True)
 
     if goal_s == inf:
-        is_work_pending = min(situation.brief_s, situation.deadline_s) < inf
+        is_work_pending = min(situation.brief_s, situation.deadline_s) < situation.horizon_s
         if situation.mode == "real" and is_work_pending:
             return Stay.RESTING
         # Promise 4: a client's reaction may bring new work, so `settle` waits for it as a jump does.

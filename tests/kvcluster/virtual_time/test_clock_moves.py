@@ -95,6 +95,8 @@ SETTLING = [
     row("without a change it does not wait", "manual", Stay.SETTLED, is_settling=True),
     row("brief steps come first", "manual", BRIEF, is_settling=True, brief_s=100.5, reaction_real_s=100.25),
     row("and so does real work", "real", Stay.RESTING, is_settling=True, deadline_s=700, reaction_real_s=100.25),
+    row("work beyond the horizon does not count", "real", Stay.SETTLED, deadline_s=115, horizon_s=102),
+    row("work before it does", "real", Stay.RESTING, brief_s=101, deadline_s=115, horizon_s=102),
     row("without settle, nothing waits", "manual", Stay.SETTLED, reaction_real_s=100.25),
 ]
 PROCESS_CHANGES = [

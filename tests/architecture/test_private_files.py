@@ -34,6 +34,7 @@ OTHERS = {
     "kvcluster/bench/report/plots.py save_png": "results of load tests",
     "kvcluster/cli/bench.py write_files": "results of load tests",
     "kvcluster/cli/bench_compare.py _compare": "results of load tests",
+    "kvcluster/cli/bench_sides.py report_sides": "results of load tests",
     "kvcluster/cli/bench_sweep.py write_sweep": "results of load tests",
     "kvcluster/cli/click_flags.py _write_sections": "no file: `write_text` is a method of click's help formatter",
     "kvcluster/cli/click_flags.py _HelpFormatter.write_text": "no file: it overrides that method",

@@ -24,16 +24,18 @@ class Confirmation extends Component {
     this.dialog.current.showModal()
   }
 
-  render({ action, title, onAnswer }) {
+  render({ action, title, isPast, onAnswer }) {
     return html`<dialog role="alertdialog" class="question" aria-labelledby="question"
       ref=${this.dialog}
       onClose=${({ target }) => onAnswer(target.returnValue === 'yes')}>
       <h2 id="question">${action.label} ${title}?</h2>
       <p>This cannot be undone. The objects that it owns, such as pods, are deleted too.</p>
       <code>${action.command}</code>
+      ${isPast && html`<p class="verdict">The dashboard now shows the past, in which nothing can be changed.</p>`}
       <p class="sections">
         <button onClick=${() => this.dialog.current.close()}>Cancel</button>
-        <${ActionButton} isDangerous onClick=${() => this.dialog.current.close('yes')}>${action.label}<//>
+        <${ActionButton} isDangerous isDisabled=${isPast}
+          onClick=${() => this.dialog.current.close('yes')}>${action.label}<//>
       </p>
     </dialog>`
   }
@@ -53,13 +55,13 @@ export class Actions extends Component {
     if (isConfirmed) this.props.onRun(action, uid)
   }
 
-  render({ actions, title, isDisabled }, { asked }) {
+  render({ actions, title, isPast, isBusy }, { asked }) {
     const renderAction = (action) => html`<li key=${action.label}>
-      <${ActionButton} isDisabled=${isDisabled || action.isDisabled} isDangerous=${action.isIrreversible}
+      <${ActionButton} isDisabled=${isPast || isBusy || action.isDisabled} isDangerous=${action.isIrreversible}
         onClick=${() => this.choose(action)}>${action.label}<//>
       <code title=${action.command}>${action.command}</code>
     </li>`
     return html`${actions.length > 0 && html`<ul class="actions">${actions.map(renderAction)}</ul>`}
-      ${asked && html`<${Confirmation} action=${asked.action} title=${title} onAnswer=${this.answer} />`}`
+      ${asked && html`<${Confirmation} action=${asked.action} title=${title} isPast=${isPast} onAnswer=${this.answer} />`}`
   }
 }

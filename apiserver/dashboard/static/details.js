@@ -78,7 +78,7 @@ class Content extends Component {
     if (this.isRunning) return
     this.isRunning = true
     this.setState({ isBusy: true, message: 'Waiting for the cluster…' })
-    const message = await request('act', { key: this.props.id, label, uid }).then(
+    const message = await this.props.onAct({ key: this.props.id, label, uid }).then(
       (command) => `Done: ${command}`,
       (error) => `${label}: ${error.message}`,
     )
@@ -105,7 +105,7 @@ class Content extends Component {
     const body = isPast ? html`<${Past} object=${object} onPresent=${onPresent} />` : this.renderBody(details, section)
     return html`<p class="about">${details.about}</p>
       <${Actions} actions=${details.actions} title=${details.title} uid=${details.uid} onRun=${this.run}
-        isDisabled=${isPast || this.state.isBusy} />
+        isPast=${isPast} isBusy=${this.state.isBusy} />
       <div class="sections" role="group" aria-label="sections">${names.length > 1 && names.map(renderTab)}</div>
       <div class="body" tabindex="0">${body}</div>`
   }

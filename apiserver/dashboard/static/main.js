@@ -59,9 +59,15 @@ class Dashboard extends Component {
     this.pauseAt(this.timeline.position + count)
   }
 
+  // Every action goes through here. It asks the timeline, because the last render may be older than its position.
+  act = async (action) => {
+    if (!this.timeline.isNow) throw new Error('Nothing was done, because the dashboard shows the past.')
+    return await request('act', action)
+  }
+
   advanceClock = async () => {
     try {
-      await request('act', { key: 'clock', label: ADVANCE })
+      await this.act({ key: 'clock', label: ADVANCE })
       this.setState({ failure: '' })
     } catch ({ message }) {
       this.setState({ failure: `${ADVANCE}: ${message}` })
@@ -160,7 +166,7 @@ class Dashboard extends Component {
     const { timeline } = this
     const object = timeline.find(key)
     return html`<${Details} id=${key} object=${object} version=${JSON.stringify([object, timeline.storeState])}
-      isPast=${view.isPast} onPresent=${() => timeline.setSpeed('live')}
+      isPast=${view.isPast} onAct=${this.act} onPresent=${() => timeline.setSpeed('live')}
       onOpen=${this.open} onClose=${() => this.setState({ open: '' })} />`
   }
 

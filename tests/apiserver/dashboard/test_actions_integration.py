@@ -66,6 +66,17 @@ def test_a_confirmation_does_not_delete_a_newer_object_with_the_same_name(tab, k
     assert kube.get("service/web")
 
 
+def test_a_question_that_was_asked_in_the_present_deletes_nothing_in_the_past(page, kube):
+    kube.apply(service("web"))
+    button(open_object(page, "service/web"), "Delete").click()
+    question = page.get_by_role("alertdialog")
+    page.get_by_role("slider").evaluate("slider => { slider.value = 0; slider.dispatchEvent(new Event('input')) }")
+    expect(button(question, "Delete")).to_be_disabled()
+    question.evaluate("dialog => dialog.close('yes')")  # like a click just before the button is disabled
+    page.get_by_text("Nothing was done, because the dashboard shows the past.").wait_for()
+    assert kube.get("service/web")
+
+
 def test_the_actions_of_a_node(page, kube):
     dialog = open_object(page, "node/node-1")
     run(dialog, "Cordon", "kubectl cordon node-1")

@@ -10,6 +10,7 @@ guard             the child's side of `child`, and an init process for executabl
 foreground_guard  the guard of a user's command, such as a test suite
 inspection        the identity, state, CPU time, memory and sockets of processes
 systemd           tells systemd that a service is ready
+architecture      the CPU architecture of the host, by its name in Go
 fast_exit         a fast exit for processes with a large heap
 stdout            remembers whether a command could not write its output
 gc_tuning         tuning of Python's garbage collector

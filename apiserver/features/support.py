@@ -149,7 +149,7 @@ INVISIBLE = frozenset((
 IMPLEMENTED: Mapping[str, str] = {
     "AggregatedDiscoveryRemoveBetaType": "server/http/encoding/media.py",
     "AllowParsingUserUIDFromCertAuth": "server/auth/credentials.py",
-    "AllowServiceExternalIPs": "objects.placement.routing.py",
+    "AllowServiceExternalIPs": "objects/placement/routing.py",
     "AnonymousAuthConfigurableEndpoints": "server/auth/authentication_config.py",
     "AnyVolumeDataSource": "objects/kinds/core/persistent_volume_claim.py",
     "APIResponseCompression": "server/http/encoding/compression.py",
@@ -198,7 +198,7 @@ IMPLEMENTED: Mapping[str, str] = {
     "KubeletPodResourcesDynamicResources": "real_nodes/devices/pod_resources.py",
     "KubeletPodResourcesGet": "real_nodes/devices/pod_resources.py",
     "KubeletPodResourcesListUseActivePods": "real_nodes/kubelet/kubelet.py",
-    "LoadBalancerIPMode": "objects.placement.routing.py",
+    "LoadBalancerIPMode": "objects/placement/routing.py",
     "MatchLabelKeysInPodAffinity": "objects/kinds/core/pod.py",
     "MatchLabelKeysInPodTopologySpread": "scheduler/plugins/pod_topology_spread.py",
     "MatchLabelKeysInPodTopologySpreadSelectorMerge": "objects/kinds/core/pod.py",

@@ -212,5 +212,5 @@ def test_the_tokens_in_the_pod_of_an_operator_are_renewed(kube, namespaces, mana
         token, pod = read_token(kubeconfig), kubeconfig.parents[1]
         assert read_claims(token)["iat"] == int(kube.now_s())
         assert read_claims(token)["jti"] == read_claims(first)["jti"]  # which names the process
-        assert (pod / "account/token").read_text() == (pod / "volumes/tokens/own").read_text() == token
+        assert (pod / "account/token").read_text() == token != (pod / "volumes/tokens/own").read_text()
         assert is_accepted(kube, first)

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from apiserver.errors import StatusError, ignoring
 from apiserver.objects.kinds.catalogs import GROUPS, Catalog
 from apiserver.objects.kinds.resource import Resource
-from apiserver.objects.meta import Object, join_api_version
+from apiserver.objects.meta import Object, format_time, join_api_version, set_condition
 from apiserver.server.registry import DeleteOptions, Registry, Write, as_change
 from kvcluster.support.concurrency.tasks import run_all
 
@@ -52,6 +52,8 @@ async def sync_api_services(registry: Registry, catalog: Catalog, *, is_starting
         restore = as_change(partial(_restore_spec, service))
         with ignoring("NotFound"):
             await registry.update(Write(resource, "", service["metadata"]["name"], restore))
+            report = as_change(partial(_report_local, format_time(registry.clock.now_s())))
+            await registry.update(Write(resource, "", service["metadata"]["name"], report, "status"))
     for name in repairs.obsolete:
         with ignoring("NotFound"):
             await registry.delete(resource, "", name, DeleteOptions())
@@ -90,6 +92,14 @@ def _mode_of(service: Object) -> str:
 def _restore_spec(wanted: Object, service: Object) -> None:
     if _mode_of(service):  # otherwise a user has taken it over meanwhile
         service["spec"] = dict(wanted["spec"])
+
+
+def _report_local(time: str, service: Object) -> None:
+    """Replaces the result of the last check of an extension server that the APIService no longer names."""
+    if not service["spec"].get("service"):
+        message = "Local APIServices are always available"
+        condition = {"type": "Available", "status": "True", "reason": "Local", "message": message}
+        set_condition(service.setdefault("status", {}), condition, time)
 
 
 def local_api_services(catalog: Catalog) -> list[Object]:

@@ -87,6 +87,7 @@ class Situation:
         real_s: The time of the event loop.
         is_idle: Whether no callback is ready, no socket has data, and no thread computes for the loop.
         brief_s: When the first brief step ends.
+        is_step_lag: Whether that step only imitates a delivery's latency, so that it may end early.
         deadline_s: When the first deadline is due.
         routine_s: When the first routine timer is due.
         target_s: Where the running `advance` ends, or None if there is none.
@@ -99,6 +100,7 @@ class Situation:
         awaits_observer: Whether work waits in real time for a client, as with `delays="observed"`.
         holds: The calls into users' code.
         reaction_real_s: Until when clients may react to a change that their watches were sent (reactions.py).
+        do_reactions_take_time: Whether a client's reaction leads to brief steps, as with realistic delays.
         are_sockets_quiet: Whether no socket has had data for a moment, so that no client is in the middle of its requests.
         standstill: How far the running `advance` has stalled.
     """
@@ -108,6 +110,7 @@ class Situation:
     real_s: float
     is_idle: bool = True
     brief_s: float = inf
+    is_step_lag: bool = False
     deadline_s: float = inf
     routine_s: float = inf
     target_s: float | None = None
@@ -120,6 +123,7 @@ class Situation:
     awaits_observer: bool = False
     holds: Sequence[Hold] = ()
     reaction_real_s: float = -inf
+    do_reactions_take_time: bool = False
     are_sockets_quiet: bool = True
     standstill: Standstill = Standstill()
 
@@ -153,6 +157,8 @@ class Stay(Enum):
     """The event loop has work to do."""
     RUN_DUE = auto()
     """Timers are due already."""
+    END_LAG = auto()
+    """The first brief step ends now, because a deadline lies on the way to its end."""
     ARRIVED = auto()
     """The `advance` is complete."""
     STALLED = auto()
@@ -215,7 +221,15 @@ def choose_move(situation: Situation) -> Move:
         if situation.is_settling and situation.real_s < situation.reaction_real_s:
             return Wait(Cause.REACTIONS, situation.reaction_real_s)
         return Stay.SETTLED
+    # Promise 1: the latency of a delivery never takes a manual clock past a deadline.
+    moves_by_itself = situation.mode == "manual" and situation.target_s is None
+    if moves_by_itself and situation.is_step_lag and situation.deadline_s <= situation.brief_s + ROUNDING_S:
+        return Stay.END_LAG
     if is_brief:
+        # Promise 5: where a reaction lands among realistic steps decides which steps follow, such as a retry after a conflict.
+        may_react = situation.do_reactions_take_time and situation.real_s < situation.reaction_real_s
+        if moves_by_itself and may_react and not situation.is_step_awaited:
+            return Wait(Cause.REACTIONS, situation.reaction_real_s)
         return Skip(goal_s, is_brief=True)
 
     # Promise 4: clients get their time before any other jump. That includes a jump to a heartbeat or to the end of an
@@ -250,8 +264,12 @@ def classify_rest(situation: Situation, move: Move) -> Rest:
         if situation.is_settling and move.cause is Cause.REACTIONS:
             return Rest.FULL
         return Rest.PARTIAL
-    if isinstance(move, Skip) or move is Stay.RUN_DUE:
+    if isinstance(move, Skip) or move in (Stay.RUN_DUE, Stay.END_LAG):
         return Rest.NONE
+    # Promise 5: a reaction that moves a manual clock must not race with the test's next call, which may be an `advance`.
+    may_move = situation.mode == "manual" and situation.do_reactions_take_time and not situation.is_parked
+    if may_move and situation.real_s < situation.reaction_real_s:
+        return Rest.PARTIAL
     return Rest.FULL
 
 

@@ -47,9 +47,13 @@ class _Reaction:
 
 
 class Reactions:
-    """The activity of a cluster's clients. They have reacted when they have been quiet for `quiet_s` of real time."""
+    """The activity of a cluster's clients. They have reacted when they have been quiet for `quiet_s` of real time.
 
-    def __init__(self, quiet_s: float) -> None:
+    `take_time` is whether the cluster's response to a reaction has brief steps, and so moves a manual clock.
+    """
+
+    def __init__(self, quiet_s: float, *, take_time: bool = False) -> None:
+        self.take_time = take_time
         self._quiet_s = quiet_s
         self._current: _Reaction | None = None
         self._restless: dict[Hashable, float] = {}

@@ -21,13 +21,14 @@ A smaller heap would be purged often, to free next to nothing.
 
 
 class VirtualTimer:
-    __slots__ = ("args", "callback", "context", "is_cancelled")
+    __slots__ = ("args", "callback", "context", "is_cancelled", "is_lag")
 
     def __init__(self, callback: Callable[..., object], args: tuple[Any, ...]) -> None:
         self.callback = callback
         self.context = copy_context()
         self.args = args
         self.is_cancelled = False
+        self.is_lag = False
 
     def cancel(self) -> None:
         """Cancels the timer and releases its callback at once, because the timer may stay in its heap for a long time."""
@@ -119,6 +120,19 @@ class TimerHeap:
         """Returns the monotonic due time of the earliest timer, or None if there is none."""
         first_s = self._find_first_s()
         return first_s if self.heap else None
+
+
+class LagTimers(TimerHeap):
+    """The brief steps that may end early (`for_lag`). They share the heap of all brief steps."""
+
+    def __init__(self, clock: HeapOwner, brief_timers: TimerHeap) -> None:
+        super().__init__(clock)
+        self.heap = brief_timers.heap
+
+    def call_later(self, delay_s: float, callback: Callable[..., object], *args: Any) -> VirtualTimer:
+        timer = super().call_later(delay_s, callback, *args)
+        timer.is_lag = True
+        return timer
 
 
 def wake(future: asyncio.Future[None]) -> None:

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from apiserver import LocalCluster
+from apiserver.testing.access import backend_of, thread_of
 from tests.apiserver.pytest_plugin.runs import run_pytest
 from tests.helpers import builders
 
@@ -173,3 +174,16 @@ def test_second(exited_operator, kube):
 def test_a_failure_of_the_restore_before_a_test_is_reported_once(tmp_path: Path):
     report = run_pytest(tmp_path, FAILING_RESTORE, "-p", "no:randomly")
     assert "the operator has exited" in report and "2 passed, 1 error" in report, report
+
+
+def test_the_latency_of_a_change_passes_no_deadline():
+    with LocalCluster(time="manual", delays="realistic") as kube:
+        kube.apply(builders.pod("p", containers=[builders.container(command=["sleep", "30"])], restartPolicy="Never"))
+        kube.advance(5)
+        fired = []
+        thread_of(kube).run(backend_of(kube).clock.call_later, 0.01, fired.append, True)
+        kube.patch("pod/p", {"metadata": {"labels": {"touched": "yes"}}})
+        kube.settle()
+        assert not fired
+        kube.advance(0.01)
+        assert fired

@@ -21,9 +21,9 @@ from kvcluster.virtual_time.virtual_clock import VirtualClock
 class ReactionReporter:
     """Makes a clock wait for the clients of one API server, until they have been quiet for `quiet_s` of real time."""
 
-    def __init__(self, clock: VirtualClock, quiet_s: float) -> None:
+    def __init__(self, clock: VirtualClock, quiet_s: float, *, take_time: bool = False) -> None:
         self._clock = clock
-        self._reactions = clock.reactions = Reactions(quiet_s)
+        self._reactions = clock.reactions = Reactions(quiet_s, take_time=take_time)
 
     def on_response(self, request: Request, response: Response) -> None:
         """Records a request that arrived on a connection, and follows the response if it is a watch."""

@@ -86,3 +86,12 @@ def for_step(clock: TimerClock, duration_s: float) -> TimerClock:
         return clock
     brief_timers: TimerClock = getattr(clock, "brief_timers", clock)
     return brief_timers
+
+
+def for_lag(clock: TimerClock, duration_s: float) -> TimerClock:
+    """Works like `for_step`, for the latency of a delivery. A manual clock ends it early instead of passing a deadline.
+
+    So the callback must not depend on the time.
+    """
+    lag_timers: TimerClock = getattr(clock, "lag_timers", for_step(clock, duration_s))
+    return lag_timers if duration_s <= BRIEF_S else clock

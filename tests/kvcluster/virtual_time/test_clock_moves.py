@@ -40,6 +40,15 @@ EXACT = [
     row("a near deadline does not", "manual", Stay.SETTLED, deadline_s=100.001),
     row("nor does a heartbeat", "manual", Stay.SETTLED, routine_s=100.5),
     row("a deadline on the way fires", "manual", Skip(100.2), brief_s=100.5, deadline_s=100.2),
+    row("unless the step is a latency", "manual", Stay.END_LAG, brief_s=100.5, deadline_s=100.2, is_step_lag=True),
+    row(
+        "a realistic step waits for clients",
+        "manual",
+        FOR_CLIENTS,
+        brief_s=100.5,
+        reaction_real_s=100.25,
+        do_reactions_take_time=True,
+    ),
     row("a parked brief step waits", "manual", Stay.SETTLED, brief_s=100.5, is_parked=True),
     row("only a manual clock parks", "auto", BRIEF, brief_s=100.5, is_parked=True),
     row("an advance stops before a brief step", "manual", Skip(100.3), target_s=100.3, brief_s=100.5),
@@ -189,3 +198,9 @@ def test_which_seconds_of_brief_steps_are_gained(objects: int, has_calls: bool, 
             progress.on_write(b"%d" % (step % objects), "update", step)
         progress.on_skip(1 / 16, is_step_pending=not (has_pauses and step % 2))
     assert progress.gains == gains
+
+
+@pytest.mark.parametrize(("takes_time", "rest"), [(False, Rest.FULL), (True, Rest.PARTIAL)])
+def test_a_call_waits_for_a_reaction_that_would_move_a_manual_clock(takes_time: bool, rest: Rest):
+    situation = Situation("manual", now_s=100, real_s=100, reaction_real_s=100.25, do_reactions_take_time=takes_time)
+    assert classify_rest(situation, choose_move(situation)) is rest

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING
 
 from apiserver.nodes.reports.assumptions import Assumptions
 from apiserver.objects.placement.ordinals import ENDLESS_ROLLOUT
+from apiserver.objects.placement.volumes import MISSING_DATA_SOURCE
 from apiserver.testing.local_backend.planes import Planes
 
 if TYPE_CHECKING:
@@ -17,7 +18,7 @@ class Reports:
 
     def __init__(self, planes: Planes) -> None:
         self._planes = planes
-        self._rollout_warnings: dict[str, str] = {}  # by the UID of the StatefulSet; "" once it was taken
+        self._doubts: dict[str, str] = {}  # by the UID of the object; "" once it was taken
         self._taken_assumptions = Assumptions()  # the part of the record that `take_new_assumptions` leaves out
         self._restored_away = Assumptions()  # what it has yet to return from the records of earlier control planes
 
@@ -59,22 +60,24 @@ class Reports:
             return ""
         return plane.builtin.gate.take_warning()
 
-    def record_endless_rollouts(self) -> None:
-        """Remembers the StatefulSets whose rollout may never end on Kubernetes. Their Events are gone after the stop."""
+    def record_doubts(self) -> None:
+        """Remembers the objects that work here, but may hang on Kubernetes. Their Events are gone after the stop."""
         plane = self._planes.latest
-        if plane is None or not plane.server.registry.peek_all("statefulsets.apps"):
+        if plane is None or not any(
+            map(plane.server.registry.peek_all, ("statefulsets.apps", "persistentvolumeclaims"))
+        ):
             return
         for event in plane.server.registry.peek_all("events"):
-            if event.get("reason") == ENDLESS_ROLLOUT:
+            if event.get("reason") in (ENDLESS_ROLLOUT, MISSING_DATA_SOURCE):
                 owner = event.get("involvedObject") or {}
-                name = f"StatefulSet {owner.get('namespace')}/{owner.get('name')}"
-                self._rollout_warnings.setdefault(owner.get("uid", ""), f"{name}: {event.get('message')}")
+                name = f"{owner.get('kind')} {owner.get('namespace')}/{owner.get('name')}"
+                self._doubts.setdefault(owner.get("uid", ""), f"{name}: {event.get('message')}")
 
-    def take_rollout_warnings(self) -> list[str]:
-        """Returns a warning, once, for each StatefulSet whose rollout may never end on Kubernetes."""
-        self.record_endless_rollouts()
-        warnings = [warning for warning in self._rollout_warnings.values() if warning]
-        self._rollout_warnings = dict.fromkeys(self._rollout_warnings, "")
+    def take_doubts(self) -> list[str]:
+        """Returns a warning, once, for each StatefulSet or PVC that may hang on Kubernetes."""
+        self.record_doubts()
+        warnings = [warning for warning in self._doubts.values() if warning]
+        self._doubts = dict.fromkeys(self._doubts, "")
         return warnings
 
     async def history(

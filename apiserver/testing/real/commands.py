@@ -28,6 +28,7 @@ class ScopedCommands(ObjectCommands):
     def __init__(self, client: Client, scope: Scope) -> None:
         super().__init__(client, manager="test")
         self._scope = scope
+        self._seen = scope.seen
         self._default_namespace = scope.namespace
         self._resources = ServedResources(client, DISCOVERY_ATTEMPTS)
 

@@ -125,11 +125,13 @@ class Scope(NamedTuple):
             scope as an owner.
         run: The run that it belongs to.
         skip: Skips a test that cannot run on a real cluster.
+        seen: The plural and the name of each object that its clients have got from the server.
     """
 
     namespace: str
     run: Run
     skip: Skip
+    seen: set[tuple[str, str]]
 
     def list_namespaces(self) -> list[str]:
         """Returns the scope's own namespace, and the other namespaces that the scope has created."""

@@ -63,7 +63,7 @@ class RealSession:
 
     def _new_namespace(self) -> RealNamespace:
         name = NAMESPACE_PREFIX + secrets.token_hex(5)
-        return RealNamespace(self._kubeconfig, Scope(name, self._run, self._skip))
+        return RealNamespace(self._kubeconfig, Scope(name, self._run, self._skip, set()))
 
     def read_version(self) -> str:
         """Returns the Kubernetes version of the real cluster, such as "1.34"."""

@@ -14,7 +14,7 @@ from __future__ import annotations
 import asyncio
 import json
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from http import HTTPStatus
 from pathlib import Path
 from typing import NamedTuple, NoReturn
@@ -26,6 +26,7 @@ from aiohttp import ClientWebSocketResponse
 from apiserver.client import Client, HttpTransport, LineStream, Object, TransportResponse, load_kubeconfig
 from apiserver.client.transport import Pairs
 from apiserver.errors import ServerUnreachableError
+from apiserver.objects.meta import find_field
 from apiserver.testing.real.isolation import (
     add_run_label,
     confine_admission,
@@ -172,12 +173,24 @@ class ScopedTransport(KubeconfigTransport):
             return await super().request(method, path, query=query, headers=headers, body=body)
         body = self._replace_default(body)
         if _is_harmless(method, target):
-            return await super().request(method, path, query=query, headers=headers, body=body)
+            return self._note_seen(target, await super().request(method, path, query=query, headers=headers, body=body))
 
         # The write runs in a task of its own. If Ctrl-C cancels the caller, the server may still create the object, and
         # the task must record it for the cleanup.
         write = self._writes.start(self._write(_Write(method, target, query, headers, _decode(body))), "write")
-        return await asyncio.shield(write)
+        return self._note_seen(target, await asyncio.shield(write))
+
+    def _note_seen(self, target: Target, response: TransportResponse) -> TransportResponse:
+        """Adds the objects of a successful request to those that the scope has seen, and returns the response."""
+        if response.status >= 300:
+            return response
+        names = [target.name]
+        if not target.name:  # a list, or a new object
+            with suppress(orjson.JSONDecodeError):  # the caller may have asked for another format
+                body = orjson.loads(response.body)
+                names = [find_field(obj, "metadata.name") for obj in find_field(body, "items") or [body]]
+        self._scope.seen.update((target.resource.plural, name) for name in names if name)
+        return response
 
     async def stream(self, method: str, path: str, *, query: Pairs = (), headers: Pairs = ()) -> LineStream:
         method = method.upper()

@@ -348,3 +348,16 @@ def test_the_user_sees_the_login_prompt_of_an_exec_plugin(tmp_path):
         output = run_pytest_process(tmp_path, suite, f"--kvcluster-kubeconfig={tmp_path / 'config'}")
     assert "1 passed" in output
     assert "enter the code WXYZ" in output
+
+
+def test_a_wait_for_the_deletion_of_an_unseen_object_warns(kube, tmp_path: Path):
+    suite = """
+@pytest.mark.filterwarnings("error:the wait")
+def test_cleanup(kube):
+    kube.create(build("ConfigMap", "settings"))
+    kube.delete("configmap/settings")
+    kube.wait("configmap/settings", "deleted")
+    with pytest.warns(UserWarning, match="configmap/setings passed at once, and the test has never seen"):
+        kube.wait("configmap/setings", "deleted")
+"""
+    assert "1 passed" in (report := run_on(kube, tmp_path, suite)), report

@@ -10,6 +10,7 @@ from apiserver import LocalCluster
 from apiserver.client import Object
 from apiserver.controllers.initial_objects import KIND_PROVISIONER
 from apiserver.objects.placement.volumes import IS_PROVISIONED_LOCALLY, LOCAL_PROVISIONER
+from apiserver.testing.access import backend_of, thread_of
 from tests.helpers.builders import pod, pv, pvc
 from tests.helpers.repetitions import integration_after_rows
 
@@ -106,6 +107,10 @@ def test_a_missing_data_source_gives_a_warning(kube: LocalCluster, provisioner: 
     kube.apply(pvc("populated", storageClassName="disk", dataSourceRef=populated))
     kube.advance(5)
     assert set(events_of(kube, "DataSourceNotFound")) == expected
+    warnings = thread_of(kube).run(backend_of(kube).reports.take_doubts)
+    assert {warning.partition(":")[0] for warning in warnings} == {
+        f"PersistentVolumeClaim default/{name}" for name in expected
+    }
     assert {claim["status"]["phase"] for claim in kube.list("pvc")} == {"Bound"}
 
 

@@ -122,7 +122,8 @@ class Mirror(MirrorView):
 
         With a healthy store, it stays below about 2 s. It grows during an outage.
         """
-        assert self._loop is not None, "outside of the async with block"
+        self._keys.check_loaded()
+        assert self._loop is not None
         return self._loop.time() - self._confirmed_s
 
     async def sync(self) -> None:
@@ -132,6 +133,7 @@ class Mirror(MirrorView):
             TransientError: The store is unavailable. The mirror keeps trying in the background.
             ClientClosedError: The client was closed, or the mirror's block has ended.
         """
+        self._keys.check_loaded()
         self._check_running()
         loop = asyncio.get_running_loop()
         started_s = loop.time()
@@ -179,6 +181,7 @@ class Mirror(MirrorView):
             ClientClosedError: The client was closed, or the mirror's block has ended.
         """
         check_callback("until", until, ["mirror"])
+        self._keys.check_loaded()
         async with asyncio.timeout(timeout_s):
             while not until(self):
                 await self._wait_for_update()
@@ -291,6 +294,8 @@ class Mirror(MirrorView):
         return (await self._client.range(self._key, count_only=True)).revision
 
     async def _check_regularly(self) -> None:
+        while not self._current_list:
+            await self._updated.wait()
         while True:
             await unpatched.sleep(CHECK_S)
             try:

@@ -47,6 +47,14 @@ class MirroredKeys:
         self._listed_revision = 0
         self._readers: WeakSet[Unread] = WeakSet()
 
+    def check_loaded(self) -> None:
+        """Raises RuntimeError before the first list. Otherwise a reader would take every key for missing."""
+        if not self._listed_revision:
+            raise RuntimeError(
+                "this mirror has not loaded its keys; enter it first, as in `async with client.mirror(prefix) as mirror:`, "
+                "or with a plain `with` for the blocking client"
+            )
+
     def replace(self, values: dict[bytes, bytes], revision: int) -> None:
         """Takes over a new list. After a restore, its revision may be lower than the current one."""
         with self.lock:
@@ -72,6 +80,7 @@ class MirroredKeys:
 
     def add_reader(self) -> Unread:
         """Returns the record of a reader that has seen nothing. It is kept up to date as long as the reader refers to it."""
+        self.check_loaded()
         with self.lock:
             unread = Unread(self.values)
             self._readers.add(unread)
@@ -102,6 +111,7 @@ class MirrorView(Mapping[bytes, bytes]):
 
     def copy(self) -> dict[bytes, bytes]:
         """Returns the keys and values of one revision as a dict, which no longer changes."""
+        self._keys.check_loaded()
         with self._keys.lock:
             return self._keys.values.copy()
 
@@ -120,6 +130,7 @@ class MirrorView(Mapping[bytes, bytes]):
     def __getitem__(self, key: bytes) -> bytes:
         if isinstance(key, str):  # `get` and `in` would silently find nothing
             raise TypeError(f"key {key!r}: expected bytes")
+        self._keys.check_loaded()
         with self._keys.lock:
             return self._keys.values[key]
 
@@ -127,8 +138,9 @@ class MirrorView(Mapping[bytes, bytes]):
         return iter(self.copy())
 
     def __len__(self) -> int:
+        self._keys.check_loaded()
         with self._keys.lock:
             return len(self._keys.values)
 
     def __repr__(self) -> str:
-        return f"<{type(self).__name__} of {len(self)} keys at revision {self.revision}>"
+        return f"<{type(self).__name__} of {len(self._keys.values)} keys at revision {self.revision}>"

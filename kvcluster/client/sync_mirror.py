@@ -75,6 +75,7 @@ class SyncMirror(MirrorView):
             ClientClosedError: The client was closed, or the mirror's block has ended.
         """
         check_callback("until", until, ["mirror"])
+        self._keys.check_loaded()
         started_s = unpatched.monotonic()
         while True:
             updated = self._mirror._updated

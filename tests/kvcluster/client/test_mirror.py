@@ -25,6 +25,21 @@ async def test_a_mirror_has_the_keys_of_its_prefix(client, key):
             mirror.get("in/1")
 
 
+async def test_a_mirror_that_was_not_entered_does_not_pass_for_an_empty_one(client, key):
+    await client.put(key("a"), b"1")
+    mirror = client.mirror(key(""))
+    for read in (lambda: mirror.get(key("a")), lambda: len(mirror), lambda: mirror.age_s, mirror.items, mirror.changes):
+        with pytest.raises(RuntimeError, match="enter it first"):
+            read()
+    for wait in (mirror.sync, lambda: mirror.wait(lambda _: False)):
+        with pytest.raises(RuntimeError, match="enter it first"):
+            await wait()
+    assert repr(mirror) == "<Mirror of 0 keys at revision 0>"
+
+    async with mirror:
+        assert mirror == {key("a"): b"1"}
+
+
 async def test_sync_waits_for_the_writes_before_it(client, key):
     async with client.mirror(key("in/")) as mirror:
         await client.put(key("in/a"), b"1")

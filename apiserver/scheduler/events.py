@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from apiserver.features import is_enabled
 from apiserver.objects import api
 
 NODE_AND_POD_EVENTS = (
@@ -48,6 +49,11 @@ DEFAULT_EVENTS = (
 
 They start no watch, so those of a resource that no other plugin reads do not occur.
 """
+
+
+def list_new_node_events() -> tuple[str, ...]:
+    """Returns the events that count as a new node. Before 1.37, any change of taints does: a new node has the taint not-ready."""
+    return ("Node/Add",) if is_enabled("TaintChangesRetryFewerPods") else ("Node/Add", "Node/UpdateTaint")
 
 
 def expand_events(events: Iterable[str]) -> list[str]:

@@ -77,7 +77,6 @@ async def test_webhooks():
 
 
 def test_the_scheduling_queue():
-    """The scenario ends before a step at which only our scheduler tries a pod again, and so updates its message."""
     with recorded("scheduler_queue") as path:
         for recording in recordings.load(path):
             assert not replay_queue(recording)

@@ -13,6 +13,7 @@ from apiserver.objects import api
 from apiserver.objects.meta import LabelSelector, int_value, label_selector_of
 from apiserver.objects.placement.volumes import is_bound_claim, is_prebound_to, storage_class_of, volume_matches_claim
 from apiserver.scheduler.cache.pod_info import PodInfo
+from apiserver.scheduler.events import list_new_node_events
 
 CLAIM_EVENTS = tuple(
     f"{resource}/{change}"
@@ -36,7 +37,7 @@ def named_claims(pod: PodInfo) -> list[str]:
 def own_claim_events(pod: PodInfo) -> list[str]:
     """Returns the queueing hints of a pod with a PVC that is missing or not usable. The PVCs of other pods cannot help it."""
     # A StorageClass can make an unbound PVC usable. A node only changes the number in the pod's message.
-    events = ["Node/Add", "Node/UpdateTaint", f"{api.STORAGE_CLASSES}/Add", f"{api.STORAGE_CLASSES}/Update"]
+    events = [*list_new_node_events(), f"{api.STORAGE_CLASSES}/Add", f"{api.STORAGE_CLASSES}/Update"]
     for name in pod.claims:
         key = f"{pod.key.namespace}/{name}"
         events += [f"{api.PERSISTENT_VOLUME_CLAIMS}/Add {key}", f"{api.PERSISTENT_VOLUME_CLAIMS}/Update {key}"]

@@ -31,7 +31,10 @@ def choose_proxy(url: str, environment: Mapping[str, str], *, is_in_cluster: boo
         return ""
     if any(_matches(entry.strip(), host, port) for entry in no_proxy.lower().split(",")):
         return ""
-    return proxy if "://" in proxy else f"http://{proxy}"
+    scheme, separator, rest = proxy.partition("://")
+    if not separator:
+        return f"http://{proxy}"
+    return f"socks5://{rest}" if scheme.lower() == "socks5h" else proxy  # in Go, both let the proxy resolve the name
 
 
 def _matches(entry: str, host: str, port: int) -> bool:

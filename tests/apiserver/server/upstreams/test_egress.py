@@ -39,6 +39,10 @@ def test_no_proxy_and_local_hosts_are_reached_directly():
         assert choose_proxy(f"https://{host}", environment) == "http://proxy:1"
 
 
+def test_socks5h_is_the_same_as_socks5():
+    assert choose_proxy("https://a.test", {"HTTPS_PROXY": "socks5h://u:p@proxy:1"}) == "socks5://u:p@proxy:1"
+
+
 def open_client(tmp_path, cluster, user):
     (tmp_path / "config").write_text(json.dumps({"clusters": [{"cluster": cluster}], "users": [{"user": user}]}))
     return WebhookClient(Egress(), kubeconfig=load_kubeconfig(tmp_path / "config"))

@@ -28,7 +28,8 @@ def test_the_planted_mistake_is_in_the_report(tmp_path: Path):
     programs.write_text(programs.read_text().replace('app: migrate, db-client: "true"', "app: migrate"))
     # Instead of the wait's timeout, the test fails when an attempt of the migration has timed out.
     fail = """kube.wait("job/migrate", lambda job: bool(job["status"].get("ready")), timeout_s=200)
-    while "timed out" not in kube.logs("job/migrate"):
+    deadline = time.monotonic() + TIMEOUT_S
+    while "timed out" not in kube.logs("job/migrate") and time.monotonic() < deadline:
         time.sleep(0.1)
     pytest.fail("the migration is not complete")"""
     tests.write_text(tests.read_text().replace('kube.wait("job/migrate", "Complete")', fail))

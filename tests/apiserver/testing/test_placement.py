@@ -49,6 +49,7 @@ def test_a_placement_names_the_deciding_plugin_and_the_filters():
         assert (loser.scores["node-0"]["Cost"], loser.scores["node-1"]["Near"]) == (100, 20)
         rejected = kube.placement("pod/web", node="node-2")
         assert rejected.why == "NodeUnschedulable rejected node-2: node(s) were unschedulable"
+        assert kube.placement("pod/web", node="node/node-2") == rejected
         assert kube.placement("pod/web", node="late").why == "the cluster had no node late at that time"
 
 

@@ -140,6 +140,7 @@ async def test_attach_and_port_forward_are_rejected(client):
         with pytest.raises(StatusError) as caught:
             await client.get_subresource("pods", "p", name, "default")
         assert caught.value.code == 400 and "simulated pods have no" in caught.value.message
+    assert "`kube.pods(…).run(…)`" in caught.value.message
 
 
 async def test_annotations_set_the_exit_code_and_message_of_a_container(client):

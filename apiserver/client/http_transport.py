@@ -82,7 +82,8 @@ class _SocksConnector(_Connector):
 class HttpTransport:
     """Sends requests over HTTP/1.1 with keep-alive. Each open stream uses its own connection.
 
-    Use it to connect a `Client` to a server in another process. Proxy variables and netrc are ignored.
+    Use it to connect a `Client` to a server in another process. It ignores netrc, and only `from_kubeconfig` follows the
+    proxy variables.
 
     A write is sent at most once. If its connection breaks, it raises ServerUnreachableError, and may have been applied.
 

@@ -12,6 +12,8 @@ from urllib.parse import urlsplit
 
 _ALWAYS_DIRECT = ("localhost", "127.0.0.0/8", "::1")
 _CLUSTER_NAMES = (".svc", ".cluster.local")
+_SCHEMES = {"https": "https", "socks5": "socks5", "socks5h": "socks5"}
+"""Go speaks HTTP to a proxy with any other scheme, even socks4. With both SOCKS5 schemes, the proxy resolves the name."""
 
 
 def choose_proxy(url: str, environment: Mapping[str, str], *, is_in_cluster: bool = True) -> str:
@@ -34,7 +36,7 @@ def choose_proxy(url: str, environment: Mapping[str, str], *, is_in_cluster: boo
     scheme, separator, rest = proxy.partition("://")
     if not separator:
         return f"http://{proxy}"
-    return f"socks5://{rest}" if scheme.lower() == "socks5h" else proxy  # in Go, both let the proxy resolve the name
+    return f"{_SCHEMES.get(scheme.lower(), 'http')}://{rest}"
 
 
 def _matches(entry: str, host: str, port: int) -> bool:

@@ -43,6 +43,12 @@ def test_socks5h_is_the_same_as_socks5():
     assert choose_proxy("https://a.test", {"HTTPS_PROXY": "socks5h://u:p@proxy:1"}) == "socks5://u:p@proxy:1"
 
 
+@pytest.mark.parametrize(("scheme", "used"), [("socks4", "http"), ("htp", "http"), ("HTTPS", "https")])
+def test_a_proxy_with_an_unknown_scheme_is_an_http_proxy(scheme, used):
+    """kubectl sends CONNECT to such a proxy, and never connects directly."""
+    assert choose_proxy("https://a.test", {"HTTPS_PROXY": f"{scheme}://u:p@proxy:1"}) == f"{used}://u:p@proxy:1"
+
+
 def open_client(tmp_path, cluster, user):
     (tmp_path / "config").write_text(json.dumps({"clusters": [{"cluster": cluster}], "users": [{"user": user}]}))
     return WebhookClient(Egress(), kubeconfig=load_kubeconfig(tmp_path / "config"))

@@ -54,7 +54,7 @@ async def _mount_below_var_lib() -> None:
 class SharedContainerd:
     """Runs in an event loop in a thread, because each test has an event loop of its own."""
 
-    def __init__(self, user: int, python: str) -> None:
+    def __init__(self, user: int, python: str, *, mount_options: str = "") -> None:
         if missing := missing_packages("cri"):
             raise UnsupportedError(f"Debian packages are not installed: {' '.join(missing)}")
         self._thread = LoopThread("containerd for tests")
@@ -86,6 +86,9 @@ class SharedContainerd:
             self.close()
             raise UnsupportedError(f"the host forbids namespaces: {rejected}") from rejected
         try:
+            if mount_options:  # those of the state directory
+                script = 'mount --bind "$0" "$0" && mount -o "remount,bind,$1" "$0"'
+                self._thread.run(lambda: self.node.run("sh", "-c", script, str(self.directory), mount_options))
             self._thread.run(self.containerd.start)
         except BaseException:
             self.close()

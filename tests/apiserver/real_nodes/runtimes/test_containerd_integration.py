@@ -10,7 +10,8 @@ import pytest
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.real_nodes.runtimes.cri import CriRuntime
 from kvcluster import pb
-from tests.apiserver.real_nodes.runtimes.conftest import find_user
+from tests.apiserver.real_nodes.runtimes.conftest import CriPods, find_python, find_user
+from tests.apiserver.real_nodes.runtimes.containers import SharedContainerd, UnsupportedError
 
 
 @pytest.fixture
@@ -36,6 +37,22 @@ async def test_containers_survive_a_crash_of_containerd(user, containerds, pods_
     assert await attached.stdout.read() == b"sleep\n"
     await pods.runtime.stop_container(container, grace_s=0)
     assert (await pods.end(container)).exit_code == 137  # so the runtime receives events again
+
+
+async def test_the_state_directory_may_be_mounted_noexec(tmp_path):
+    root = find_user("root")
+    try:
+        containerd = SharedContainerd(root, find_python(root), mount_options="noexec")
+    except UnsupportedError as reason:
+        pytest.skip(str(reason))
+    with contextlib.closing(containerd):
+        async with contextlib.AsyncExitStack() as cleanup:
+            runtime = containerd.runtime("node")
+            cleanup.push_async_callback(runtime.close)
+            await runtime.open()
+            pods = CriPods(runtime, tmp_path)
+            cleanup.push_async_callback(runtime.remove_sandbox, await pods.open())
+            assert await pods.output("echo", "hello") == ["hello"]
 
 
 async def test_without_cgroups_a_container_leaves_no_process_in_a_shared_pid_namespace(pods_of_variant):

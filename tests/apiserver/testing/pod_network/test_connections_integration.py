@@ -171,6 +171,27 @@ def test_the_operator_reaches_a_pod_and_gets_the_containers_arguments(kube):
         assert f"web {kube.list('pods', label_selector='app=operator')[0]['status']['podIP']} 1" in operator.logs()
 
 
+def test_a_sidecar_of_the_operator_reaches_the_api_server_through_the_network(kube):
+    kube.pods(container="sidecar").run(["sleep", "1000"], timeout_s=WAIT_S)
+    replicas.install(kube, containers=[*replicas.build_containers("one"), container("sidecar")])
+    address = kube.get("service/kubernetes")["spec"]["clusterIP"]
+
+    def connect(timeout_s: float) -> str:
+        command = [*PROGRAM, "ask", "tcp", address, "443", str(timeout_s)]
+        return kube.exec(name, command, container="sidecar", timeout_s=WAIT_S).stdout.strip()
+
+    with kube.run_operator(replicas.command(), check_network_policies=False, timeout_s=WAIT_S) as operator:
+        name = operator.pod
+        assert connect(WAIT_S) in ("", "ECONNRESET")  # the server expects TLS
+        operator.kill()
+        assert connect(WAIT_S) in ("", "ECONNRESET")
+        operator.restart()
+        kube.apply(network_policy("deny", egress=[]))
+        kube.settle(timeout_s=WAIT_S)
+        assert connect(HANG_S) == "hangs"
+        assert replicas.create_site(kube)["version"] == "one"
+
+
 def test_without_veth_a_process_runs_and_the_report_says_why_it_is_alone(kube, monkeypatch):
     async def fail(*_):
         raise NoLinkError("this host has no veth")

@@ -1,6 +1,7 @@
 """The control API: fault injection over HTTP, for the dashboard and `apiserver kill`, `pause` and `start`.
 
     GET  /kvcluster/members                  members: the store's members; time: "manual" if `advance` works;
+                                             clockS: the time of that manual clock, or null;
                                              canChange: whether the commands below work; stopped: {NAME: "kill" or
                                              "pause"}; alarms: a line for each store alarm and each full disk;
                                              down: such as ["m0 is paused"]; lostQuorum: a message, or "";
@@ -100,6 +101,7 @@ class Control(ABC):
                     "lostQuorum": describe_lost_quorum(rows),
                     "mayBeSlow": may_be_slow(rows),
                     "time": "real" if self._clock is None else "manual",
+                    "clockS": None if self._clock is None else self._clock.now_s(),
                     "canChange": self.can_change,
                     "stopped": stopped,
                     "downComponents": [

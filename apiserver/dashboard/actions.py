@@ -10,13 +10,13 @@ from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from typing import NamedTuple
 
-from apiserver.client import Client, Object, is_deleting, split_key
+from apiserver.client import Client, Object, controller_of, is_deleting, split_key
 from apiserver.dashboard.status import STOPPABLE, State, find_member, find_node_state, read_state
-from apiserver.dashboard.view_model import WATCHED
+from apiserver.dashboard.view_model import WATCHED, find_parent
 from apiserver.diagnosis.changes import query_server
 from apiserver.diagnosis.verdicts import name_of
-from apiserver.errors import bad_request
-from apiserver.objects.meta import decode_json, encode
+from apiserver.errors import bad_request, ignoring
+from apiserver.objects.meta import decode_json, encode, find_field
 
 CLOCK = "clock"
 """The key of the virtual clock, which users can advance in some test clusters."""
@@ -27,16 +27,24 @@ POINTLESS_IN = {
 }
 """The actions that inject faults, each with the states in which it is disabled."""
 SCALABLE = ("Deployment", "StatefulSet", "ReplicaSet", "ReplicationController")
+DELETABLE = {**WATCHED, "Namespace": "namespaces"}
+LOSSES = {
+    "PersistentVolumeClaim": "The data on its volume is lost, unless the volume's reclaim policy is Retain.",
+    "Namespace": "Every object in it is deleted too. The data of its Secrets, ConfigMaps and volumes is lost.",
+    "Node": "Its pods are deleted too, and the data that they keep on the node is lost.",
+    "Pod": "The data in its containers and its emptyDir volumes is lost.",
+}
+"""What a deletion destroys, for the kinds that hold data."""
 
 
 class DashboardAction(NamedTuple):
-    """A button in the detail view. If `is_irreversible`, the page asks before it runs the action."""
+    """A button in the detail view. If it has a `warning`, the dashboard shows that and asks before it runs the action."""
 
     label: str
     command: str
     run: Callable[[], Awaitable[object]]
     is_disabled: bool = False
-    is_irreversible: bool = False
+    warning: str = ""
 
 
 async def run_action(client: Client, key: str, label: str, uid: str = "") -> str:
@@ -47,9 +55,9 @@ async def run_action(client: Client, key: str, label: str, uid: str = "") -> str
     kind, _, rest = key.partition("/")
     if key == CLOCK:
         actions = [DashboardAction("Clock + 1 min", "kube.advance(minutes=1)", partial(_advance, client, 60))]
-    elif kind in WATCHED:
+    elif kind in DELETABLE:
         namespace, name = split_key(rest)
-        obj = await client.get(WATCHED[kind], name, None if kind == "Node" else namespace)
+        obj = await client.get(DELETABLE[kind], name, None if kind in ("Node", "Namespace") else namespace)
         if uid and uid != obj["metadata"]["uid"]:
             raise bad_request(f"{name_of(obj, kind)} was replaced by a new object with the same name")
         actions = await find_object_actions(client, kind, obj)
@@ -70,13 +78,13 @@ def find_component_actions(client: Client, store: Object, name: str, state: Stat
 
 
 async def find_object_actions(client: Client, kind: str, obj: Object) -> list[DashboardAction]:
-    if kind not in WATCHED:
+    if kind not in DELETABLE:
         return []
-    metadata, resource = obj["metadata"], WATCHED[kind]
+    metadata, resource = obj["metadata"], DELETABLE[kind]
     name, namespace, display_name = metadata["name"], metadata.get("namespace"), name_of(obj, kind)
     patch = partial(client.patch, resource, name, namespace=namespace)
     actions = []
-    if kind in SCALABLE:
+    if kind in SCALABLE and not find_parent(kind, obj):
         for label, step in (("One more", 1), ("One less", -1)):
             replicas = obj["spec"]["replicas"] + step
             command = f"kubectl scale {display_name} --replicas {max(replicas, 0)}"
@@ -92,7 +100,32 @@ async def find_object_actions(client: Client, kind: str, obj: Object) -> list[Da
     # kubectl sends this policy, too. Without it, a Job and a ReplicationController would orphan their pods.
     delete = partial(client.delete, resource, name, namespace, uid=metadata["uid"], propagation_policy="Background")
     command = f"kubectl delete {display_name}"
-    return [*actions, DashboardAction("Delete", command, delete, is_disabled=is_deleting(obj), is_irreversible=True)]
+    warning = f"This cannot be undone. {_describe_loss(kind, obj)}"
+    return [*actions, DashboardAction("Delete", command, delete, is_deleting(obj), warning)]
+
+
+def _describe_loss(kind: str, obj: Object) -> str:
+    if kind == "StatefulSet" and find_field(obj, "spec.persistentVolumeClaimRetentionPolicy.whenDeleted") == "Delete":
+        return "Its pods and their PersistentVolumeClaims are deleted too, so the data on their volumes is lost."
+    return LOSSES.get(kind, "The objects that it owns, such as pods, are deleted too.")
+
+
+async def explain_scaling(client: Client, kind: str, obj: Object) -> str:
+    """Says who else sets the replicas of a workload, and would undo a change; "" if nobody is known to."""
+    if kind not in SCALABLE:
+        return ""
+    if owner := controller_of(obj):
+        name = f"{owner['kind'].lower()}/{owner['name']}"
+        if find_parent(kind, obj):
+            return f"{name} sets the replicas of this ReplicaSet. Scale the Deployment instead."
+        return f"{name} manages this {kind}, so its controller may undo a change of the replicas."
+    with ignoring("Forbidden", "NotFound"):
+        autoscalers, _ = await client.list_all(WATCHED["HorizontalPodAutoscaler"], obj["metadata"]["namespace"])
+        for autoscaler in autoscalers:
+            target = autoscaler["spec"]["scaleTargetRef"]
+            if (target["kind"], target["name"]) == (kind, obj["metadata"]["name"]):
+                return f"{name_of(autoscaler, 'HorizontalPodAutoscaler')} sets the replicas, and may undo a change."
+    return ""
 
 
 def _find_fault_actions(client: Client, store: Object, name: str, state: State) -> Iterator[DashboardAction]:

@@ -4,9 +4,11 @@
  text                                   why an object is not ready
  uid                                    an object's UID, which an action sends back
  facts: [[name, string or [link]]]      its status; for an object, its row in `kubectl get -o wide`
- sections: {name: [[cell]] or string}   a cell is a string, or a link {key, text, note} to another object
+ sections: {name: [[cell]] or string}   a cell is a string, or a link {key, text, note} to another object, or {text, level}
  containers: [name]                     those of a pod, the default one first; their logs are streamed separately
- actions: [{label, command, isDisabled, isIrreversible}]}   see actions.py
+ crash: {container, isPrevious}         the run whose log explains a pod's state; null if there is none
+ note                                   who would undo the actions
+ actions: [{label, command, isDisabled, warning}]}   see actions.py
 
 The names of the sections depend only on the kind, so that their buttons never move.
 """
@@ -14,10 +16,10 @@ The names of the sections depend only on the kind, so that their buttons never m
 from __future__ import annotations
 
 from collections.abc import Awaitable, Iterable
-from typing import Any
+from typing import Any, cast
 
-from apiserver.client import Client, Object, ResourceName, discover, resource_name, split_key
-from apiserver.dashboard.actions import DashboardAction, find_component_actions, find_object_actions
+from apiserver.client import Client, Object, ResourceName, discover, is_finished, is_mirror, resource_name, split_key
+from apiserver.dashboard.actions import DashboardAction, explain_scaling, find_component_actions, find_object_actions
 from apiserver.dashboard.components import COMPONENTS, MEMBER, NODE_COMPONENTS
 from apiserver.dashboard.kinds import explain_kind, qualify_kind
 from apiserver.dashboard.links import (
@@ -29,15 +31,27 @@ from apiserver.dashboard.links import (
     list_owned_kinds,
     read_owned,
 )
+from apiserver.dashboard.states import (
+    STOPPED,
+    Circumstances,
+    describe_custom_resource,
+    describe_node,
+    find_pod_state,
+    list_last_crashes,
+    read_circumstances,
+)
 from apiserver.dashboard.status import list_component_facts, read_state
 from apiserver.dashboard.view_model import WATCHED, find_devices, read_columns
 from apiserver.diagnosis.changes import query_server
+from apiserver.diagnosis.crashes import Crash, list_crashes
 from apiserver.diagnosis.history import fetch_history
 from apiserver.diagnosis.known_objects import is_custom, time_of_event
 from apiserver.diagnosis.loading import diagnose_object
 from apiserver.diagnosis.verdicts import name_of
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring, no_such_resource
+from apiserver.objects import api
 from apiserver.objects.kinds.core.default_container import find_default_container
+from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import encode_yaml, format_local_time, parse_time
 from apiserver.objects.placement.services import SERVICE_NAME, is_endpoint_ready
 from kvcluster.support.concurrency.tasks import Nursery
@@ -71,8 +85,8 @@ async def describe(client: Client, key: str, namespace: str | None = None) -> di
 
 def _encode_actions(actions: Iterable[DashboardAction]) -> list[dict[str, Any]]:
     return [
-        {"label": label, "command": command, "isDisabled": is_disabled, "isIrreversible": is_irreversible}
-        for label, command, _, is_disabled, is_irreversible in actions
+        {"label": label, "command": command, "isDisabled": is_disabled, "warning": warning}
+        for label, command, _, is_disabled, warning in actions
     ]
 
 
@@ -98,21 +112,33 @@ async def _describe_object(client: Client, kind: str, key: str, shown_namespace:
     if obj is None:
         return {"title": title, "text": "It no longer exists."}
 
+    circumstances = read_circumstances(await query_server(client, "/kvcluster/members"), unpatched.time())
+    crash = _find_telling_crash(obj, circumstances) if kind == "Pod" else None
+
     async def read_history() -> str:
         return str(await fetch_history(client, resource, name, namespace))
 
     async def diagnose() -> str:
+        if stop := explain_stopped_node(kind, obj, circumstances):
+            return stop
         problems = (await diagnose_object(client, plain_kind, obj)).problems
-        return "\n".join(f"{problem.label.capitalize() or 'Not ready: '}{problem.message}" for problem in problems)
+        if crash is not None and not any(problem.obstacle.crash for problem in problems):
+            lines = [f'Container "{crash.container}" was restarted after a crash: {crash}']
+        else:
+            lines = []
+        return "\n".join(
+            lines + [f"{problem.label.capitalize() or 'Not ready: '}{problem.message}" for problem in problems]
+        )
 
     readers: dict[str, Awaitable[Rows | str]] = {"Events": _read_events(client, kind, obj)}
     for owned_kind in list_owned_kinds(kind):
-        readers[f"{owned_kind}s"] = read_owned(client, kind, obj, owned_kind, shown_namespace)
+        readers[f"{owned_kind}s"] = read_owned(client, kind, obj, owned_kind, shown_namespace, circumstances)
     readers["Who changed what"] = read_history()
     async with Nursery(expected=(StatusError, ServerUnreachableError)) as nursery:
         sections = {section: nursery.start(_or_denial(reader), section) for section, reader in readers.items()}
-        facts = nursery.start(_read_facts(client, kind, obj), "facts of an object")
+        facts = nursery.start(_read_facts(client, kind, obj, circumstances), "facts of an object")
         actions = nursery.start(find_object_actions(client, kind, obj), "actions of an object")
+        note = nursery.start(explain_scaling(client, kind, obj), "scalers of an object")
         text = await _or_denial(diagnose())
     return {
         "title": title,
@@ -125,8 +151,34 @@ async def _describe_object(client: Client, kind: str, key: str, shown_namespace:
             "YAML": _format_yaml(kind, obj),
         },
         "containers": _list_containers(obj) if kind == "Pod" else [],
+        "crash": crash and {"container": crash.container, "isPrevious": crash.is_previous},
+        "note": note.result(),
         "actions": _encode_actions(actions.result()),
     }
+
+
+def explain_stopped_node(kind: str, obj: Object, circumstances: Circumstances) -> str:
+    """Says that a node, or the node of an unfinished pod, is stopped; "" if it is not."""
+    if kind == "Node":
+        node = obj["metadata"]["name"]
+    elif kind == "Pod" and not is_finished(obj) and not is_mirror(obj):
+        node = obj["spec"].get("nodeName", "")
+    else:
+        return ""
+    verb = circumstances.stopped.get(node)
+    return f"node/{node} was {STOPPED[verb]}, so its kubelet reports nothing and serves no logs." if verb else ""
+
+
+def _find_telling_crash(pod: Object, circumstances: Circumstances) -> Crash | None:
+    """Returns the crash that explains a pod's state, whether its container waits or runs again."""
+    unready = list_crashes(cast(api.Pod, pod))
+    return unready[0] if unready else find_pod_state(pod, pod_status(pod), circumstances).crash
+
+
+def _describe_crash(crash: Crash) -> str:
+    finished = crash.terminated.get("finishedAt")
+    time = f" at {format_local_time(parse_time(finished))[11:19]}" if finished else ""
+    return f'{crash} in container "{crash.container}"{time}'
 
 
 async def _or_denial(reading: Awaitable[Any]) -> Any:
@@ -171,9 +223,18 @@ def _list_containers(pod: Object) -> list[str]:
     return list(dict.fromkeys([find_default_container(pod), *names]))
 
 
-async def _read_facts(client: Client, kind: str, obj: Object) -> Rows:
+async def _read_facts(client: Client, kind: str, obj: Object, circumstances: Circumstances) -> Rows:
     metadata = obj["metadata"]
-    columns = read_columns(kind, obj, unpatched.time()) if kind in WATCHED else {}
+    columns = read_columns(kind, obj, circumstances.now_s) if kind in WATCHED else {}
+    if kind == "Pod":
+        columns["Status"] = find_pod_state(obj, pod_status(obj), circumstances).text
+        columns["Last crash"] = "\n".join(map(_describe_crash, list_last_crashes(obj)))
+        if explain_stopped_node(kind, obj, circumstances):
+            del columns["Ready"]  # nobody updates it
+    elif kind == "Node":
+        columns["Status"], _ = describe_node(obj, circumstances)
+    elif is_custom(obj):
+        columns["Status"], _ = describe_custom_resource(obj)
     facts: Rows = [["Namespace", metadata.get("namespace", "")]]
     facts += [[name, str(cell)] for name, cell in columns.items() if name not in HIDDEN]
     facts.append(["Owner", link_owners(obj)])
@@ -223,11 +284,16 @@ async def _read_events(client: Client, kind: str, obj: Object) -> Rows:
     return [
         [
             format_local_time(parse_time(f"{time_of_event(event)}Z"))[11:19],
-            event.get("reason", ""),
+            _label_event(event),
             _describe_event(event),
         ]
         for event in sorted(events, key=time_of_event)
     ]
+
+
+def _label_event(event: Object) -> str | dict[str, str]:
+    reason: str = event.get("reason", "")
+    return {"text": reason, "level": "warning"} if event.get("type") == "Warning" else reason
 
 
 def _describe_event(event: Object) -> str:

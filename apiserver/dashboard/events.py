@@ -8,8 +8,10 @@
                 actor, verb, object, detail, key, path
                            the activity line (activity.py), the key of its object, and the change's path through
                            the components (components.py); absent for uninteresting changes
+                store      the members and the stopped components after an incident (incidents.py)
     problems  why objects are not ready, and the warnings (problems.py)
-    others    the labels of the objects that have no view model, such as ConfigMaps, by key (unwatched.py)
+    problemsByNamespace  the same list for each namespace
+    others    short items for the objects that are not watched, such as ConfigMaps, by key (unwatched.py)
     unsearched  the kinds that are missing from `others`, because they could not be listed
     scope     the only namespace that the dashboard shows; "" if it shows all
     timeZone  the name of the time zone, such as "CET"
@@ -23,6 +25,7 @@ A message is sent at least every HEARTBEAT_S seconds, so that the browser can de
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncGenerator, AsyncIterator, Iterable
 from contextlib import AsyncExitStack, closing
 from datetime import UTC, datetime
@@ -30,7 +33,10 @@ from typing import Any
 
 from apiserver.client import Client, is_mirror, key_of
 from apiserver.dashboard.components import find_path
-from apiserver.dashboard.problems import summarize_problems
+from apiserver.dashboard.incidents import Incidents
+from apiserver.dashboard.problems import find_crash_problems, summarize_by_namespace, summarize_problems
+from apiserver.dashboard.starting import find_end_of_start
+from apiserver.dashboard.states import read_circumstances
 from apiserver.dashboard.unwatched import UnwatchedObjects
 from apiserver.dashboard.view_model import WATCHED, ViewModel
 from apiserver.diagnosis.activity import describe_change
@@ -66,7 +72,7 @@ async def stream_events(client: Client, namespace: str | None = None) -> AsyncGe
         finally:
             await tasks.stop()
         changes = reading.result()
-        model = ViewModel(changes.present, changes.past)
+        model = ViewModel(changes.present, changes.past, unpatched.time())
         first = {
             "objects": dict(model.items),
             "rejected": [kind for kind, error in changes.rejected.items() if error.code == 403],
@@ -78,6 +84,9 @@ async def stream_events(client: Client, namespace: str | None = None) -> AsyncGe
         batch = tasks.start(_read_batch(batches), "dashboard changes")
         next_heartbeat_s = next_diagnosis_s = 0.0
         has_changed = True
+        next_problem_s = math.inf  # when the next starting object becomes a problem, on the cluster's clock
+        revision = max((change.revision for change in changes.past), default=0)
+        incidents = Incidents()
         sent_index: Message = {}
         logs = stack.enter_context(closing(BackgroundCrashLogs(client)))
         unwatched = UnwatchedObjects(client, namespace, model.objects)
@@ -88,14 +97,23 @@ async def stream_events(client: Client, namespace: str | None = None) -> AsyncGe
                 await asyncio.wait({batch}, timeout=max(next_heartbeat_s - unpatched.monotonic(), 0.0))
                 if batch.done():
                     message["changes"] = _apply_changes(model, batch.result())
+                    revision = max([revision, *(change.revision for change in batch.result())])
                     batch = tasks.start(_read_batch(batches), "dashboard changes")
                     has_changed = True
                 started_s = unpatched.monotonic()
                 if started_s >= next_heartbeat_s:
                     message |= await _poll_health(client)
+                    if message["outage"]:
+                        unwatched.note_outage()
+                    if "store" in message and (message["store"] or not message["outage"]):
+                        observed = _observe(model, incidents, message["store"], revision)
+                        if observed:
+                            message["changes"] = [*message.get("changes", ()), *observed]
+                        has_changed |= bool(observed) or model.circumstances.now_s >= next_problem_s
                     next_heartbeat_s = unpatched.monotonic() + HEARTBEAT_S
                 if (has_changed or logs.has_new_lines or unwatched.has_changed) and started_s >= next_diagnosis_s:
-                    message["problems"] = _find_problems(unwatched, logs)
+                    problems, next_problem_s = _find_problems(model, unwatched, logs)
+                    message |= problems
                     has_changed = False
                     next_diagnosis_s = started_s + max(HEARTBEAT_S, IDLE_FACTOR * (unpatched.monotonic() - started_s))
                 if unwatched.search_index is not sent_index:
@@ -125,6 +143,16 @@ def _apply_changes(model: ViewModel, changes: Iterable[ObjectChange]) -> list[Me
     return messages
 
 
+def _observe(model: ViewModel, incidents: Incidents, store: Message, revision: int) -> list[Message]:
+    """Applies a report of the store to the view model, and returns messages like `_apply_changes`."""
+    objects = model.observe(read_circumstances(store, unpatched.time()))
+    time = format_local_time(model.circumstances.now_s)[11:19]
+    lines = incidents.find(store) or ([{}] if objects else [])
+    return [
+        {"time": time, "revision": revision, "objects": objects if line is lines[0] else {}, **line} for line in lines
+    ]
+
+
 def _describe(change: ObjectChange) -> Message:
     activity = describe_change(change)
     if activity is None:
@@ -139,6 +167,14 @@ async def _poll_health(client: Client) -> Message:
     return {"outage": health.outage, **({"store": health.store} if health.has_responded else {})}
 
 
-def _find_problems(unwatched: UnwatchedObjects, logs: BackgroundCrashLogs) -> Message:
-    diagnosis = unwatched.diagnose()
-    return summarize_problems(logs.annotate(diagnosis.problems), diagnosis.unlisted)
+def _find_problems(model: ViewModel, unwatched: UnwatchedObjects, logs: BackgroundCrashLogs) -> tuple[Message, float]:
+    """Returns the fields about problems, and the time at which the next starting object becomes a problem."""
+    diagnosis, now_s = unwatched.diagnose(), model.circumstances.now_s
+    timed = [(find_end_of_start(problem, model.objects), problem) for problem in diagnosis.problems]
+    problems = [problem for due_s, problem in timed if due_s <= now_s]
+    problems = logs.annotate([*problems, *find_crash_problems(model, problems)])
+    fields = {
+        "problems": summarize_problems(problems, diagnosis.unlisted),
+        "problemsByNamespace": summarize_by_namespace(problems, diagnosis.unlisted),
+    }
+    return fields, min((due_s for due_s, _ in timed if due_s > now_s), default=math.inf)

@@ -3,7 +3,9 @@
 GET  …/                   index.html and the other static files
 GET  …/events             the event stream, as JSON lines, until the client disconnects (events.py)
 GET  …/details?key=KEY    the detail view of an object or component (details.py)
-GET  …/log?key=KEY        follows the log of a pod; &container=NAME selects another container than the default
+GET  …/log?key=KEY        follows the log of a pod; &container=NAME selects another container than the default,
+                          and &previous=true its run before the last restart
+GET  …/query?text=TEXT    the parsed text of the search field (queries.py), or {error}
 POST …/act                {"key": KEY, "label": LABEL, "uid": UID}: runs an action from the detail view
 
 The two streams are also served as WebSockets, with a text message for each line, and a binary message for an error. The
@@ -19,18 +21,22 @@ from mimetypes import guess_type
 
 from aiohttp import web
 
-from apiserver.client import Client, split_key
+from apiserver.client import Client, discover, split_key
 from apiserver.dashboard.actions import run_action
-from apiserver.dashboard.details import describe
+from apiserver.dashboard.details import describe, explain_stopped_node
 from apiserver.dashboard.events import stream_events
-from apiserver.errors import ServerUnreachableError, StatusError, no_such_resource
+from apiserver.dashboard.queries import parse_query
+from apiserver.dashboard.states import read_circumstances
+from apiserver.diagnosis.changes import query_server
+from apiserver.errors import ServerUnreachableError, StatusError, no_such_resource, service_unavailable
 from apiserver.objects.kinds.core.default_container import find_default_container
 from apiserver.objects.meta import decode_json, encode
 from apiserver.protocols.capability_url import CapabilityUrl
 from kvcluster.support.concurrency.tasks import Nursery
+from kvcluster.support.timing import unpatched
 
-LOG_LINES = 500
-"""The past lines that a log starts with: about ten screens. Older ones need `kubectl logs`."""
+LOG_LINES = 501
+"""The past lines that a log starts with: about ten screens, and one line by which log.js knows that there are more."""
 HEADERS = {
     "Content-Security-Policy": "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; "
     "base-uri 'none'; form-action 'none'; frame-ancestors 'none'",
@@ -56,7 +62,10 @@ class DashboardHandler:
                 case "GET", ["events"]:
                     return await _stream(request, self._encode_events())
                 case "GET", ["log"]:
-                    return await _stream(request, self._read_log(key, request.query.get("container", "")))
+                    container, is_previous = request.query.get("container", ""), "previous" in request.query
+                    return await _stream(request, self._read_log(key, container, is_previous))
+                case "GET", ["query"]:
+                    return _json_response(await self._parse_query(request.query.get("text", "")))
                 case "GET", ["details"]:
                     return _json_response(await describe(self._client, key, self._namespace))
                 case "POST", ["act"] if request.content_type == "application/json":  # prevents CSRF
@@ -84,10 +93,23 @@ class DashboardHandler:
             hint = "If you may read only one namespace, start the dashboard with --namespace NAME."
             raise StatusError(403, "Forbidden", f"{error.message}. {hint}", {}) from error
 
-    async def _read_log(self, key: str, container: str) -> AsyncGenerator[bytes]:
+    async def _parse_query(self, text: str) -> object:
+        discovery = await discover(self._client)
+        try:
+            return parse_query(text, discovery)
+        except StatusError as error:  # ordinary while the user is typing
+            return {"error": error.message}
+
+    async def _read_log(self, key: str, container: str, is_previous: bool) -> AsyncGenerator[bytes]:
         namespace, name = split_key(key.partition("/")[2])
-        container = container or find_default_container(await self._client.get("pods", name, namespace))
-        lines = self._client.logs(name, namespace, container=container, follow=True, tail=LOG_LINES)
+        pod = await self._client.get("pods", name, namespace)
+        circumstances = read_circumstances(await query_server(self._client, "/kvcluster/members"), unpatched.time())
+        if stop := explain_stopped_node("Pod", pod, circumstances):
+            raise service_unavailable(stop)
+        container = container or find_default_container(pod)
+        lines = self._client.logs(
+            name, namespace, container=container, follow=not is_previous, previous=is_previous, tail=LOG_LINES
+        )
         async with aclosing(lines):
             async for line in lines:
                 yield line.encode()

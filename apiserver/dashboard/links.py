@@ -7,7 +7,8 @@ from typing import Any
 
 from apiserver.client import Client, Object, Objects, key_of
 from apiserver.dashboard.kinds import qualify_kind
-from apiserver.dashboard.view_model import WATCHED, read_columns
+from apiserver.dashboard.states import Circumstances, find_pod_state
+from apiserver.dashboard.view_model import INTERMEDIATE, WATCHED, read_columns
 from apiserver.diagnosis.known_objects import WORKLOADS
 from apiserver.diagnosis.verdicts import name_of
 from apiserver.errors import ignoring
@@ -16,8 +17,6 @@ from kvcluster.support.wording import and_more
 
 MAX_ROWS = 500
 """Further objects of a section are only counted. The search finds them."""
-INTERMEDIATE = {"Deployment": "ReplicaSet", "CronJob": "Job"}
-"""The workloads that own their pods through another kind."""
 
 Rows = list[list[Any]]
 
@@ -46,7 +45,9 @@ def list_owned_kinds(kind: str) -> list[str]:
     return ["Pod"] if kind == "Node" or (kind in WORKLOADS and kind != "Pod") else []
 
 
-async def read_owned(client: Client, kind: str, obj: Object, owned_kind: str, namespace: str | None) -> Rows:
+async def read_owned(
+    client: Client, kind: str, obj: Object, owned_kind: str, namespace: str | None, circumstances: Circumstances
+) -> Rows:
     """Returns the rows for one of `list_owned_kinds`. A node's pods are those in `namespace`, unless that is None."""
     metadata = obj["metadata"]
     if kind == "Node":
@@ -56,7 +57,7 @@ async def read_owned(client: Client, kind: str, obj: Object, owned_kind: str, na
         if kind in INTERMEDIATE and owned_kind == "Pod":
             uids = {each["metadata"]["uid"] for each in await _list_owned(client, INTERMEDIATE[kind], obj, uids)}
         owned = await _list_owned(client, owned_kind, obj, uids)
-    rows = [_build_row(owned_kind, each) for each in owned[:MAX_ROWS]]
+    rows = [_build_row(owned_kind, each, circumstances) for each in owned[:MAX_ROWS]]
     return [*rows, [and_more(len(owned) - MAX_ROWS), ""]] if len(owned) > MAX_ROWS else rows
 
 
@@ -85,9 +86,9 @@ async def _list_owned(client: Client, kind: str, root: Object, uids: Collection[
     ]
 
 
-def _build_row(kind: str, obj: Object) -> list[Any]:
+def _build_row(kind: str, obj: Object, circumstances: Circumstances) -> list[Any]:
     link = build_link(f"{kind}/{key_of(obj)}", name_of(obj, kind).partition("/")[2])
     if kind == "Pod":
-        return [link, pod_status(obj)]
+        return [link, find_pod_state(obj, pod_status(obj), circumstances).text]
     columns = read_columns(kind, obj)
     return [link, columns["Status"] if kind == "Job" else f"{columns['Ready']}/{columns['Desired']} ready"]

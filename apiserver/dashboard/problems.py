@@ -9,6 +9,9 @@
                     name,
                     text}]     the line that `apiserver why` prints
          pods}]}               the keys of the affected pods
+
+The event stream has this list for the whole cluster, and one for each namespace. That of the namespace "" is about the
+nodes, the control plane and other cluster-scoped objects; the browser adds it to the list of the chosen namespace.
 """
 
 from __future__ import annotations
@@ -17,10 +20,13 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from apiserver.client import key_of
+from apiserver.client import is_mirror, key_of
 from apiserver.dashboard.kinds import qualify_kind
+from apiserver.dashboard.states import CRASHING, find_pod_state
+from apiserver.dashboard.view_model import ViewModel
 from apiserver.diagnosis.report import describe_unlisted
-from apiserver.diagnosis.verdicts import Problem, Severity
+from apiserver.diagnosis.verdicts import Obstacle, Problem, Severity
+from apiserver.objects.kinds.core.pod_row import pod_status
 
 MAX_ROWS = 50
 """More rows than anyone reads. The rest, which are the least severe, are only counted."""
@@ -56,6 +62,40 @@ def summarize_problems(problems: Iterable[Problem], unlisted: Sequence[str] = ()
         "omitted": sum(map(len, groups[MAX_ROWS:])),
         "rows": rows,
     }
+
+
+def summarize_by_namespace(problems: Iterable[Problem], unlisted: Sequence[str]) -> dict[str, dict[str, Any]]:
+    """Returns the list of each namespace that has findings, and that of the namespace ""."""
+    groups: dict[str, list[Problem]] = {"": []}
+    for problem in problems:
+        metadata = problem.object["metadata"]
+        namespace = metadata["name"] if problem.kind == "Namespace" else metadata.get("namespace", "")
+        is_control_plane = problem.kind == "Pod" and is_mirror(dict(problem.object))
+        groups.setdefault("" if is_control_plane else namespace, []).append(problem)
+    return {name: summarize_problems(group, () if name else unlisted) for name, group in groups.items()}
+
+
+def find_crash_problems(model: ViewModel, reported: Iterable[Problem]) -> list[Problem]:
+    """Returns a problem for each workload whose pods are between two crashes, unless it has a problem already."""
+    known = {_find_key(problem) for problem in reported if problem.severity is Severity.PROBLEM}
+    problems: dict[str, Problem] = {}
+    pods: defaultdict[str, list[Any]] = defaultdict(list)
+    for key in model.crashing:
+        pod = model.objects["Pod"][key]
+        workload = model.items[f"Pod/{key}"]["workload"]
+        kind, _, workload_key = workload.partition("/")
+        obj = model.objects.get(kind, {}).get(workload_key)
+        if obj is None:
+            workload, kind, obj = f"Pod/{key}", "Pod", pod
+        if workload not in known:
+            crash = find_pod_state(pod, pod_status(pod), model.circumstances).crash
+            obstacle = Obstacle(CRASHING, str(crash), pod, reason=CRASHING, detail=str(crash), crash=crash)
+            problems.setdefault(workload, Problem(kind, obj, obstacle))
+            pods[workload].append(pod)
+    return [
+        problem._replace(obstacle=problem.obstacle._replace(pods=tuple(pods[workload])))
+        for workload, problem in problems.items()
+    ]
 
 
 def _group_by_cause(problems: Iterable[Problem]) -> list[list[Problem]]:

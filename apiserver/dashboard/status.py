@@ -49,14 +49,20 @@ async def read_state(client: Client, store: Object, key: str) -> State:
     component, _, node = key.partition("/")
     if member := find_member(store, key):
         return _BY_ROLE.get(member["role"], State.UNKNOWN)
-    if stopped := store.get("stopped", {}).get(node if component == "kubelet" else key):
+    if store.get("canChange"):  # the cluster runs its own cloud, whose controllers are among the others
+        if component == "cloud":
+            return State.RUNNING
+        if component == "cloud-controllers":
+            component = "controllers"
+    if stopped := store.get("stopped", {}).get(node or component):
         return _BY_VERB[stopped]
     with suppress(StatusError, TimeoutError):
         async with response_timeout(PROBE_TIMEOUT_S):
             if component == "server":
                 await client.raw("/version")
                 return State.RUNNING
-            if component == "kubelet":
+            # A node is Ready only if its runtime works. In Kubernetes, that says nothing about kube-proxy.
+            if component in ("kubelet", "runtime") or (component == "proxy" and store):
                 return find_node_state(store, await client.get("nodes", node))
             if component in STOPPABLE:
                 status = await client.get("componentstatuses", STOPPABLE[component])

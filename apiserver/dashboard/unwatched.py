@@ -5,14 +5,16 @@ A cluster may serve hundreds of kinds, and gains new ones while it runs. A watch
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping
 from contextlib import suppress
 
 from apiserver.client import AnyObject, Client, Object
 from apiserver.dashboard.kinds import build_key
-from apiserver.dashboard.view_model import format_labels
+from apiserver.dashboard.states import describe_custom_resource
+from apiserver.dashboard.view_model import Item, format_labels
 from apiserver.diagnosis.checks import CHECKED_KINDS
-from apiserver.diagnosis.known_objects import Targets, is_custom
+from apiserver.diagnosis.known_objects import WORKLOADS, Targets, is_custom
 from apiserver.diagnosis.loading import OtherObjects, load_other_objects
 from apiserver.diagnosis.progress import ReadinessExplainer
 from apiserver.diagnosis.targets import load_targets
@@ -27,7 +29,7 @@ IDLE_FACTOR = 20
 
 
 class UnwatchedObjects:
-    """Polls in the background until `close` is called. During an outage, it keeps the last result.
+    """Polls in the background while `run` runs. During an outage, it keeps the last result.
 
     Args:
         watched: The live objects of the view model, by kind and key.
@@ -40,12 +42,17 @@ class UnwatchedObjects:
     def __init__(self, client: Client, namespace: str | None, watched: Mapping[str, Mapping[str, Object]]) -> None:
         self.has_changed = False
         self.search_index: dict[str, object] = {}
+        self._has_seen_outage = False  # since the start of the poll
         self._client = client
         self._namespace = namespace
         self._watched = watched
         self._others = OtherObjects()
         self._targets = Targets({}, namespace)
         self._referrers: set[tuple[str, int]] = set()
+
+    def note_outage(self) -> None:
+        """Tells the running poll that its failures may say nothing about the kinds that it lists."""
+        self._has_seen_outage = True
 
     def diagnose(self) -> Diagnosis:
         """Diagnoses the watched objects together with those of the last poll.
@@ -66,22 +73,40 @@ class UnwatchedObjects:
         """Polls until it is cancelled."""
         while True:
             started_s = unpatched.monotonic()
+            self._has_seen_outage = False
             with suppress(StatusError, ServerUnreachableError):
                 await self._poll()
-            await unpatched.sleep(
-                min(MAX_INTERVAL_S, max(MIN_INTERVAL_S, IDLE_FACTOR * (unpatched.monotonic() - started_s)))
-            )
+            busy_s = 0.0 if self._has_seen_outage else unpatched.monotonic() - started_s  # waiting is no load
+            await unpatched.sleep(min(MAX_INTERVAL_S, max(MIN_INTERVAL_S, IDLE_FACTOR * busy_s)))
 
     async def _poll(self) -> None:
         others = await load_other_objects(self._client, self._namespace)
+        if self._has_seen_outage and set(others.skipped) - set(self._others.skipped):
+            return
         objects = [(kind, obj) for kind in CHECKED_KINDS for obj in self._watched.get(kind, {}).values()]
         objects += [(obj["kind"], obj) for obj in others.objects if not is_custom(obj)]
         targets = await load_targets(self._client, self._namespace, objects)
         polled = others, targets, {_identify(obj) for _, obj in objects}
         self.has_changed |= polled != (self._others, self._targets, self._referrers)
         self._others, self._targets, self._referrers = polled
-        labels = {build_key(obj): format_labels(obj) for obj in others.objects}
-        self.search_index = {"others": labels, "unsearched": others.skipped}
+        self.search_index = {"others": self._build_items(), "unsearched": others.skipped}
+
+    def _build_items(self) -> dict[str, Item]:
+        """A custom resource has a state. `owns` has the keys of its workloads and pods."""
+        owned: defaultdict[str, list[str]] = defaultdict(list)
+        custom = {obj["metadata"]["uid"] for obj in self._others.objects if is_custom(obj)}
+        for kind in WORKLOADS if custom else ():
+            for key, obj in self._watched.get(kind, {}).items():
+                for owner in obj["metadata"].get("ownerReferences") or ():
+                    owned[owner["uid"]].append(f"{kind}/{key}")
+        items: dict[str, Item] = {}
+        for obj in self._others.objects:
+            item: dict[str, object] = {"labels": format_labels(obj)}
+            if (uid := obj["metadata"]["uid"]) in custom:
+                item["state"], item["isWhole"] = describe_custom_resource(obj)
+                item["owns"] = owned[uid]
+            items[build_key(obj)] = item
+        return items
 
 
 def _identify(obj: AnyObject) -> tuple[str, int]:

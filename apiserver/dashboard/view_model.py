@@ -1,4 +1,4 @@
-"""The dashboard's view model: the data shown for each object. States match the columns of `kubectl get`."""
+"""The dashboard's view model: the data shown for each object."""
 
 from __future__ import annotations
 
@@ -12,15 +12,16 @@ from apiserver.client import (
     controller_of,
     is_finished,
     is_mirror,
-    is_ready,
     key_of,
     resource_name,
 )
+from apiserver.dashboard.kinds import qualify_kind
+from apiserver.dashboard.states import CRASHING, Circumstances, describe_node, find_pod_state
 from apiserver.diagnosis.changes import ObjectChange
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS
-from apiserver.diagnosis.readiness import classify_pod, describe_unready_state
+from apiserver.diagnosis.readiness import describe_unready_state
+from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.kinds.builtin import catalog
-from apiserver.objects.kinds.core.node import node_status
 from apiserver.objects.kinds.core.pod_row import summarize_pod
 from apiserver.objects.placement.resources import parse_resource_list, pod_requests
 from apiserver.objects.placement.services import is_endpoint_ready, service_key_of
@@ -36,6 +37,8 @@ REVISION = "deployment.kubernetes.io/revision"
 MAX_LISTED = 100
 """A Service with more ready pods does not list them, because the list would be sent again whenever one of them changes."""
 HASH = "controller-revision-hash"
+INTERMEDIATE = {"Deployment": "ReplicaSet", "CronJob": "Job"}
+"""The workloads that own their pods through another kind."""
 
 Item = Mapping[str, Any]
 """The view model of one object. Its fields depend on the kind; see the `_build_*` functions."""
@@ -45,14 +48,26 @@ def read_columns(kind: str, obj: Object, now_s: float = 0.0) -> dict[str, Any]:
     """Returns the object's row in `kubectl get -o wide`, by column name. Ages are relative to `now_s`."""
     resource = catalog.find(*resource_name(WATCHED[kind]))
     assert resource is not None
-    return {column.name: cell for column, cell in zip(resource.columns, resource.row(obj, now_s), strict=True)}
+    with using_features(find_features(DEFAULT_VERSION)):  # the dashboard is a client, and has no cluster's features
+        row = resource.row(obj, now_s)
+    return {column.name: cell for column, cell in zip(resource.columns, row, strict=True)}
+
+
+def find_parent(kind: str, obj: Object) -> str:
+    """Returns the key of the Deployment or CronJob of which a ReplicaSet or Job is a part; "" for any other object."""
+    owner = controller_of(obj)
+    if owner is None or INTERMEDIATE.get(qualify_kind(owner["kind"], owner["apiVersion"])) != kind:
+        return ""
+    return f"{owner['kind']}/{obj['metadata']['namespace']}/{owner['name']}"
 
 
 class ViewModel:
     """The view model of a cluster at one moment. `items` has keys such as "Pod/default/web-0"."""
 
-    def __init__(self, present: Mapping[str, Objects], past: Iterable[ObjectChange] = ()) -> None:
+    def __init__(self, present: Mapping[str, Objects], past: Iterable[ObjectChange] = (), now_s: float = 0.0) -> None:
         """Starts from the `present` objects, by kind, rewound to before the `past` changes."""
+        self.circumstances = Circumstances(now_s, {})
+        self.crashing: dict[str, None] = {}  # the keys of the pods in the state CRASHING, which ends with time
         self.objects = {kind: {key_of(obj): obj for obj in objects} for kind, objects in present.items()}
         for change in reversed(list(past)):
             self._set(change.kind, key_of(change.object), change.old)
@@ -77,6 +92,25 @@ class ViewModel:
             else:
                 self._slices[service][key] = change.new
             kind, key = "Service", service
+        return self._update(kind, key)
+
+    def observe(self, circumstances: Circumstances) -> dict[str, Item | None]:
+        """Applies the passing of time, and the stops and starts of nodes. Returns the updated items, like `apply`."""
+        before, after = self.circumstances.stopped, circumstances.stopped
+        self.circumstances = circumstances
+        nodes = [name for name in {**before, **after} if before.get(name) != after.get(name)]
+        pods = list(self.crashing)
+        if nodes:
+            pods += [key for key, pod in self.objects.get("Pod", {}).items() if pod["spec"].get("nodeName") in nodes]
+        updated: dict[str, Item | None] = {}
+        for kind, keys in (("Node", nodes), ("Pod", pods)):
+            for key in keys:
+                updated |= self._update(kind, key)
+        return updated
+
+    def _update(self, kind: str, key: str) -> dict[str, Item | None]:
+        if kind == "Pod":
+            self.crashing.pop(key, None)
         obj = self.objects.get(kind, {}).get(key)
         name, item = f"{kind}/{key}", None if obj is None else self._build_item(kind, obj)
         if item == self.items.get(name):
@@ -95,11 +129,11 @@ class ViewModel:
 
     def _build_item(self, kind: str, obj: Object) -> Item | None:
         """Returns the view model item of an object, or None if the dashboard does not show it."""
-        if kind not in RESOURCES or kind == "Event" or (kind == "Pod" and is_mirror(obj)):
+        if kind not in RESOURCES or kind == "Event":
             return None
         fields: Item = {}
         if kind == "Node":
-            fields = _build_node(obj)
+            fields = _build_node(obj, self.circumstances)
         elif kind == "Pod":
             fields = self._build_pod(obj)
         elif kind == "Service":
@@ -116,22 +150,27 @@ class ViewModel:
         """Returns a pod's item. `workload` is the key of its top-level owner; `version` identifies its pod template."""
         metadata, spec, owner = pod["metadata"], pod["spec"], controller_of(pod)
         version = (metadata.get("labels") or {}).get(HASH, "")
-        if owner is not None and owner["kind"] in ("ReplicaSet", "Job"):
-            parent = self.objects.get(owner["kind"], {}).get(f"{metadata['namespace']}/{owner['name']}")
-            if parent is not None:
+        workload = f"Pod/{key_of(pod)}"
+        if owner is not None:
+            kind, key = qualify_kind(owner["kind"], owner["apiVersion"]), f"{metadata['namespace']}/{owner['name']}"
+            workload = f"{kind}/{key}"
+            if kind in INTERMEDIATE.values() and (parent := self.objects.get(kind, {}).get(key)):
                 version = _revision_of(parent)
-                owner = controller_of(parent) or owner
-        summary, mark, has_finished = summarize_pod(pod), classify_pod(pod), is_finished(pod)
+                workload = find_parent(kind, parent) or workload
+        summary, has_finished = summarize_pod(pod), is_finished(pod)
+        state = find_pod_state(pod, summary.status, self.circumstances)
+        if state.text == CRASHING:
+            self.crashing[key_of(pod)] = None
         requests = {} if has_finished else pod_requests(spec)
         return {
             "node": spec.get("nodeName", ""),
-            "workload": f"{owner['kind']}/{metadata['namespace']}/{owner['name']}" if owner else f"Pod/{key_of(pod)}",
+            "workload": workload,
             "version": version,
-            "state": summary.status,
-            "label": "not ready" if (summary.status, mark) == ("Running", "waiting") else summary.status,
+            "state": state.text,
             "ready": summary.ready,
             "restarts": summary.restarts,
-            "mark": mark,
+            "mark": state.mark,
+            **({"isMirror": True} if is_mirror(pod) else {}),
             "cpu": requests.get("cpu", 0),
             "memory": requests.get("memory", 0),
             "devices": [] if has_finished else find_devices(pod),
@@ -163,14 +202,14 @@ def format_labels(obj: Object) -> str:
     return " ".join(f"{name}={value}" for name, value in (obj["metadata"].get("labels") or {}).items())
 
 
-def _build_node(node: Object) -> Item:
+def _build_node(node: Object, circumstances: Circumstances) -> Item:
     """Returns a node's item. `cpu` and `memory` are the allocatable resources, in millicores and bytes."""
     allocatable = parse_resource_list((node.get("status") or {}).get("allocatable"))
-    state = node_status(node)
+    state, outage = describe_node(node, circumstances)
     return {
         "zone": (node["metadata"].get("labels") or {}).get(ZONE, ""),
         "state": state,
-        "outage": "" if is_ready(node) else state.partition(",")[0],
+        "outage": outage,
         "isCordoned": bool((node.get("spec") or {}).get("unschedulable")),
         "cpu": allocatable.get("cpu", 0),
         "memory": allocatable.get("memory", 0),
@@ -182,7 +221,7 @@ def _build_workload(kind: str, obj: Object) -> Item:
     columns = read_columns(kind, obj)
     ready = columns.get("Ready", columns.get("Completions", columns.get("Schedule")))
     return {
-        "isOwned": controller_of(obj) is not None,
+        "isPart": bool(find_parent(kind, obj)),
         "count": f"{ready}/{columns['Desired']}" if "Desired" in columns else ready,
         "isWhole": not describe_unready_state(kind, obj),
         "version": (obj.get("status") or {}).get("updateRevision") or _revision_of(obj),

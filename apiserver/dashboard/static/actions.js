@@ -29,7 +29,7 @@ class Confirmation extends Component {
       ref=${this.dialog}
       onClose=${({ target }) => onAnswer(target.returnValue === 'yes')}>
       <h2 id="question">${action.label} ${title}?</h2>
-      <p>This cannot be undone. The objects that it owns, such as pods, are deleted too.</p>
+      <p>${action.warning}</p>
       <code>${action.command}</code>
       ${isPast && html`<p class="verdict">The dashboard now shows the past, in which nothing can be changed.</p>`}
       <p class="sections">
@@ -45,7 +45,7 @@ class Confirmation extends Component {
 export class Actions extends Component {
   choose(action) {
     const { uid, onRun } = this.props
-    if (action.isIrreversible) this.setState({ asked: { action, uid } })
+    if (action.warning) this.setState({ asked: { action, uid } })
     else onRun(action, uid)
   }
 
@@ -57,11 +57,12 @@ export class Actions extends Component {
 
   render({ actions, title, isPast, isBusy }, { asked }) {
     const renderAction = (action) => html`<li key=${action.label}>
-      <${ActionButton} isDisabled=${isPast || isBusy || action.isDisabled} isDangerous=${action.isIrreversible}
+      <${ActionButton} isDisabled=${isPast || isBusy || action.isDisabled} isDangerous=${Boolean(action.warning)}
         onClick=${() => this.choose(action)}>${action.label}<//>
       <code title=${action.command}>${action.command}</code>
     </li>`
+    const question = { action: asked?.action, title, isPast, onAnswer: this.answer }
     return html`${actions.length > 0 && html`<ul class="actions">${actions.map(renderAction)}</ul>`}
-      ${asked && html`<${Confirmation} action=${asked.action} title=${title} isPast=${isPast} onAnswer=${this.answer} />`}`
+      ${asked && html`<${Confirmation} ...${question} />`}`
   }
 }

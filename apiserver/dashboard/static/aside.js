@@ -12,16 +12,19 @@ const MAX_CHIPS = 100 // bounds the time of a render; the tables and the search 
 function Chip({ id, object, level, view, onHighlight }) {
   const isService = kindOf(id) === 'Service'
   const highlight = () => {
-    const listOwned = () => view.list('Pod').flatMap(([key, { workload }]) => (workload === id ? [key] : []))
+    const owned = new Set([id, ...(object.owns || [])])
+    const isOwn = (key, { workload }) => owned.has(workload) || owned.has(key)
+    const listOwned = () => view.list('Pod').flatMap(([key, pod]) => (isOwn(key, pod) ? [key] : []))
     const pods = isService ? object.pods : listOwned()
-    onHighlight(pods && new Set(pods))
+    onHighlight(pods && { id, pods: new Set(pods) })
   }
   const clear = () => onHighlight(null)
+  const kind = !isService && html`<span class="kind">${kindOf(id).split('.')[0].toLowerCase()}/</span>`
   const shortage = object.isWhole ? '' : 'short'
   return html`<li><button data-key=${id} class=${`chip ${level ? `is-${level}` : shortage}`}
     style=${{ '--color': isService ? null : colorOf(id) }}
     onMouseEnter=${highlight} onMouseLeave=${clear} onFocus=${highlight} onBlur=${clear}>
-    ${object.name}<${Namespace} of=${object} /> <span class="count">${object.count}</span>
+    ${kind}${object.name}<${Namespace} of=${object} /> <span class="count">${object.count ?? object.state}</span>
     ${level && html`<${Icon} level=${level} />`}
   </button></li>`
 }
@@ -53,7 +56,7 @@ function Activity({ view }) {
   const hint = html`Nothing yet. Try <code>kubectl create deployment hello --image=hello --replicas=3</code>`
   return html`<section class="happened" aria-label="what happens">
     <h2>What happens ${timeZone && html`<span class="namespace">all times in ${timeZone}</span>`}</h2>
-    <ol>${lines.map((change) => html`<${Line} key=${`${change.revision} ${change.key}`} change=${change} />`)}</ol>
+    <ol>${lines.map((change) => html`<${Line} key=${change} change=${change} />`)}</ol>
     ${lines.length === 0 && html`<p>${isKnown ? hint : 'unknown'}</p>`}
   </section>`
 }

@@ -1,7 +1,7 @@
 // The nodes of a large cluster, by zone. Each is one square, filled with the colors of its pods.
 
 import { Component, html } from './lib/html.js'
-import { classOfNode, count, outageOf } from './objects.js'
+import { classOfNode, count } from './objects.js'
 
 // By a pod's `mark`. Other pods are done or terminating.
 const LEGEND = { ready: 'ready', waiting: 'waiting', problem: 'failing' }
@@ -43,8 +43,7 @@ function Zone({ name, squares, full }) {
   </section>`
 }
 
-export function Crowd({ view, nodes, byNode, highlighted }) {
-  const { stopped = {} } = view.store
+export function Crowd({ nodes, byNode, highlighted }) {
   const squares = nodes.map(([id, { name, zone = '', ...node }]) => {
     const pods = byNode.get(name) || []
     const marks = { ready: 0, waiting: 0, problem: 0 }
@@ -54,7 +53,7 @@ export function Crowd({ view, nodes, byNode, highlighted }) {
       id,
       name,
       zone,
-      outage: outageOf(node, stopped[name]),
+      outage: node.outage,
       isCordoned: node.isCordoned,
       isDim: Boolean(highlighted) && !pods.some((pod) => highlighted.has(pod.id)),
       pods: pods.length,

@@ -3,6 +3,7 @@
 import { Actions } from './actions.js'
 import { Component, createRef, html } from './lib/html.js'
 import { Log } from './log.js'
+import { Icon } from './problems.js'
 import { request } from './server.js'
 
 const RELOAD_MS = { min: 1000, max: 10_000 }
@@ -12,10 +13,17 @@ const PAST_FACTS = { state: 'Status', ready: 'Ready', count: 'Count', restarts: 
 const Link = ({ link: { key, text, note } }) =>
   key ? html`<button class="link" data-key=${key}>${text}</button> ${note}` : note
 
+function Cell({ cell }) {
+  if (cell.level)
+    return html`<td class=${`is-${cell.level}`}>
+    <span role="img" aria-label=${cell.level}><${Icon} level=${cell.level} /></span> ${cell.text}</td>`
+  return html`<td>${cell.key ? html`<${Link} link=${cell} />` : cell}</td>`
+}
+
 function Section({ content }) {
   if (typeof content === 'string') return html`<pre>${content}</pre>`
   if (content.length === 0) return html`<p>There are none.</p>`
-  const renderCell = (cell) => html`<td>${cell.key ? html`<${Link} link=${cell} />` : cell}</td>`
+  const renderCell = (cell) => html`<${Cell} cell=${cell} />`
   const renderRow = (row) => html`<tr key=${row[0].key}>${row.map(renderCell)}</tr>`
   return html`<table><tbody>${content.map(renderRow)}</tbody></table>`
 }
@@ -87,9 +95,9 @@ class Content extends Component {
     this.load()
   }
 
-  renderBody({ text, facts, sections, containers }, section) {
+  renderBody({ text, facts, sections, containers, crash }, section) {
     const { id, version } = this.props
-    if (section === 'Log') return html`<${Log} id=${id} containers=${containers} version=${version} />`
+    if (section === 'Log') return html`<${Log} id=${id} containers=${containers} crash=${crash} version=${version} />`
     if (section !== 'Overview') return html`<${Section} content=${sections[section]} />`
     return html`${text && html`<p class="verdict">${text}</p>`}
       <${Facts} facts=${facts} />
@@ -106,6 +114,7 @@ class Content extends Component {
     return html`<p class="about">${details.about}</p>
       <${Actions} actions=${details.actions} title=${details.title} uid=${details.uid} onRun=${this.run}
         isPast=${isPast} isBusy=${this.state.isBusy} />
+      ${details.note && html`<p class="about">${details.note}</p>`}
       <div class="sections" role="group" aria-label="sections">${names.length > 1 && names.map(renderTab)}</div>
       <div class="body" tabindex="0">${body}</div>`
   }

@@ -3,11 +3,12 @@
 import { ActionButton } from './actions.js'
 import { Aside } from './aside.js'
 import { Details } from './details.js'
+import { keepFocus } from './focus.js'
 import { Component, createRef, html, render } from './lib/html.js'
 import { travel } from './motion.js'
 import { ControlPlane, Picture } from './picture.js'
 import { Problems } from './problems.js'
-import { Results, search } from './search.js'
+import { findFirst, Results } from './search.js'
 import { request } from './server.js'
 import { Tables } from './tables.js'
 import { Timeline } from './timeline.js'
@@ -30,6 +31,7 @@ class Dashboard extends Component {
       if (!document.hidden) requestAnimationFrame(() => travel(change, timeline.speed === 'live' ? 1 : 1.5))
     }
     timeline.follow()
+    keepFocus()
     document.addEventListener('keydown', this.onKeyDown)
   }
 
@@ -111,10 +113,10 @@ class Dashboard extends Component {
   renderHeader(view) {
     const { scope, store } = this.timeline
     const { isTable, query, namespace } = this.state
-    const openFirst = (event) => {
+    const openFirst = async (event) => {
       if (event.key !== 'Enter' || !event.target.value.trim()) return
       event.preventDefault() // or the key would press the first button of the new dialog
-      this.setState({ open: search(view, event.target.value)[0]?.[0] || '' })
+      this.setState({ open: await findFirst(view, event.target.value) })
     }
     return html`<header>
       <h1>Cluster</h1>
@@ -141,7 +143,7 @@ class Dashboard extends Component {
   // `problems` are the rows of the list of problems.
   renderView(view, problems) {
     const { isTable, query, highlighted, selected } = this.state
-    if (query.trim()) return html`<${Results} view=${view} query=${query} />`
+    if (query.trim()) return html`<${Results} key=${query} view=${view} query=${query} />`
     if (isTable) return html`<${Tables} view=${view} />`
     if (!this.timeline.isKnown) {
       // The members need no quorum, and one of them may have to be started.
@@ -152,13 +154,26 @@ class Dashboard extends Component {
     }
     const affected = new Set(problems.flatMap(({ level, pods }) => (level === 'problem' ? pods : [])))
     const chosen = problems.find(({ id }) => id === selected)?.pods
+    const hasChip = highlighted && [...view.workloads, ...view.list('Service')].some(([id]) => id === highlighted.id)
     return html`<${Picture} view=${view} affected=${affected}
-      highlighted=${highlighted || (chosen?.length ? new Set(chosen) : null)} />`
+      highlighted=${(hasChip && highlighted.pods) || (chosen?.length ? new Set(chosen) : null)} />`
   }
 
-  renderProblems() {
-    const { selected, namespace } = this.state
-    return html`<${Problems} problems=${this.timeline.problems} selected=${selected} isFiltered=${Boolean(namespace)}
+  // The outage of the present says nothing about the past, but a replay needs the stream as well.
+  renderBanners({ isPast }) {
+    const { outage, isInterrupted, isKnown, changes, position } = this.timeline
+    const { failure } = this.state
+    const isDown = outage && (isInterrupted || !isPast)
+    const replay = isPast && `Replay: this is the cluster before ${changes[position].time}.`
+    return html`<div class="banners">
+      ${isDown && html`<p class="alert" role="alert">${outage} ${isKnown && 'This is what was known last.'}</p>`}
+      ${failure && html`<p class="alert" role="alert">${failure}</p>`}
+      ${replay && html`<p class="replay">${replay}</p>`}
+    </div>`
+  }
+
+  renderProblems(problems) {
+    return html`<${Problems} problems=${problems} selected=${this.state.selected}
       onSelect=${(id, then) => this.setState({ selected: id }, then)} />`
   }
 
@@ -167,20 +182,20 @@ class Dashboard extends Component {
     const object = timeline.find(key)
     return html`<${Details} id=${key} object=${object} version=${JSON.stringify([object, timeline.storeState])}
       isPast=${view.isPast} onAct=${this.act} onPresent=${() => timeline.setSpeed('live')}
-      onOpen=${this.open} onClose=${() => this.setState({ open: '' })} />`
+      onOpen=${this.open} onClose=${() => this.setState({ open: '', highlighted: null })} />`
   }
 
-  render(_, { open, query, namespace, failure }) {
-    const { outage, problems, rejected, isKnown } = this.timeline
+  render(_, { open, query, namespace }) {
+    const { rejected } = this.timeline
     const view = new View(this.timeline, namespace)
-    const rows = (!view.isPast && problems?.rows) || [] // the server diagnoses only the present
+    const { problems } = view
+    const { rows } = problems
     const levels = new Map(rows.toReversed().flatMap(({ objects, level }) => objects.map(({ key }) => [key, level])))
     return html`${this.renderHeader(view)}
-      ${outage && html`<p class="alert" role="alert">${outage} ${isKnown && 'This is what was known last.'}</p>`}
-      ${failure && html`<p class="alert" role="alert">${failure}</p>`}
+      ${this.renderBanners(view)}
       ${rejected.length > 0 && html`<p class="alert">You may not see: ${rejected.join(', ')}</p>`}
       <main onClick=${this.open}>
-        ${rows.length > 0 && !query.trim() && this.renderProblems()}
+        ${rows.length > 0 && !query.trim() && this.renderProblems(problems)}
         ${this.renderView(view, rows)}
         <${Aside} view=${view} levels=${levels} onHighlight=${(highlighted) => this.setState({ highlighted })} />
       </main>

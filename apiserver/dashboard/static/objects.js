@@ -37,9 +37,6 @@ export function colorOf(workload) {
   return `hsl(${HUES.first + ((sum >>> 7) % HUES.count)} 60% ${[38, 53, 68][(sum >>> 20) % 3]}%)`
 }
 
-// Returns why a node is down, or nothing if it is Ready. `stopped` is "kill" or "pause" if it was stopped.
-export const outageOf = ({ outage }, stopped) => [outage, STOPPED[stopped]].filter(Boolean).join(', ')
-
 export function classOfNode(outage, isCordoned) {
   if (outage) return 'lost'
   return isCordoned ? 'cordoned' : ''

@@ -3,7 +3,7 @@
 import { Crowd } from './crowd.js'
 import { countColumns, fit } from './fitting.js'
 import { Component, createRef, html } from './lib/html.js'
-import { classOfNode, count, NODE_COMPONENTS, outageOf, STOPPED } from './objects.js'
+import { classOfNode, count, NODE_COMPONENTS, STOPPED } from './objects.js'
 import { Pods } from './pods.js'
 
 const NOT_LOST = ['leader', 'follower', 'learner', 'unknown']
@@ -29,9 +29,8 @@ function Bars({ node, pods }) {
 }
 
 // `allPods` is null if the dashboard cannot see the pods of all namespaces.
-function NodeBox({ id, node, stopped, pods, allPods, highlighted }) {
-  const { name, isCordoned } = node
-  const outage = outageOf(node, stopped)
+function NodeBox({ id, node, pods, allPods, highlighted }) {
+  const { name, outage, isCordoned } = node
   const devices = pods.flatMap(({ pod }) => pod.devices)
   const label = [`node ${name}`, outage, isCordoned && 'cordoned', `${pods.length} pods`].filter(Boolean).join(', ')
   const renderAgent = ([part, title]) => html`<button class="part" data-key=${`${part}/${name}`} title=${title}
@@ -70,7 +69,7 @@ export function ControlPlane({ store: { members, stopped = {} }, change }) {
     <${Store} members=${members} />
     <${Part} part="scheduler" title="Scheduler" stopped=${stopped.scheduler} />
     <${Part} part="controllers" title="Controllers" stopped=${stopped.controllers} />
-    <${Part} part="cloud-controllers" title="Cloud controllers" />
+    <${Part} part="cloud-controllers" title="Cloud controllers" stopped=${stopped.controllers} />
     <${Part} part="cloud" title="Cloud" />
     <div class="part server" data-key="server"><button>API server</button>
       <p class="passing" aria-live="polite">
@@ -92,7 +91,7 @@ function Grid({ view, nodes, byNode, highlighted }) {
   const seesAllPods = view.knows('Pod') && !view.timeline.scope
   const allByNode = Map.groupBy(view.timeline.list('Pod'), ([, pod]) => pod.node)
   const renderNode = ([id, node]) => html`<${NodeBox} key=${id} id=${id} node=${node} highlighted=${highlighted}
-    stopped=${view.store.stopped?.[node.name]} pods=${byNode.get(node.name) || []}
+    pods=${byNode.get(node.name) || []}
     allPods=${seesAllPods ? allByNode.get(node.name) || [] : null} />`
   return html`<div class="grid" style=${{ '--columns': countColumns(nodes.length) }}>${nodes.map(renderNode)}</div>`
 }

@@ -19,14 +19,14 @@ function Pod({ id, pod, workload, isBroken, similar, emphasis }) {
   const name = `${pod.name}${namespaceFlag(pod)}`
   return html`<li class=${isBroken ? `broken ${similar ? 'first' : ''}` : ''}>
     <button data-key=${id} tabindex="-1" style=${{ '--color': colorOf(pod.workload) }}
-      title=${`${name}: ${pod.label}${extras}`} aria-label=${`pod ${name}, ${pod.label}${extras}`}
+      title=${`${name}: ${pod.state}${extras}`} aria-label=${`pod ${name}, ${pod.state}${extras}`}
       class=${`pod ${pod.mark} ${old ? 'old' : ''} ${emphasis}`}>
       <span class="name">
         <b>${end ? workload.name : pod.name}</b> <span class="end">${end}</span>
         ${similar > 1 && html`<span class="similar">×${similar}</span>`}
         <${Namespace} of=${pod} />
       </span>
-      <small>${pod.label}<span class="extras">${extras}</span></small>
+      <small>${pod.state}<span class="extras">${extras}</span></small>
     </button>
   </li>`
 }
@@ -48,7 +48,7 @@ export class Pods extends Component {
   render({ pods, highlighted }) {
     const groups = Map.groupBy(
       pods.filter(({ isBroken }) => isBroken),
-      ({ pod }) => `${pod.workload} ${pod.label}`,
+      ({ pod }) => `${pod.workload} ${pod.state}`,
     )
     const firsts = [...groups.values()].map((group) => ({ ...group[0], similar: group.length }))
     const repeated = [...groups.values()].flatMap((group) => group.slice(1))

@@ -47,8 +47,7 @@ function Row({ problem: { level, objects, reason, detail, pods }, isSelected, on
 }
 
 // `totals` counts the objects by level, including those that the server has omitted.
-// `isFiltered` is true if the rest of the page shows one namespace.
-export function Problems({ problems: { rows, totals, omitted }, selected, isFiltered, onSelect }) {
+export function Problems({ problems: { rows, totals, omitted }, selected, onSelect }) {
   const toggle = (id, { parentNode }) =>
     onSelect(id === selected ? '' : id, () => parentNode?.scrollIntoView({ block: 'nearest' }))
   const renderRow = (row) => html`<${Row} key=${row.id} problem=${row} isSelected=${row.id === selected}
@@ -57,7 +56,7 @@ export function Problems({ problems: { rows, totals, omitted }, selected, isFilt
     .filter(([level]) => totals[level])
     .map(([level, { total }]) => total(totals[level]))
   return html`<section class="problems" aria-label="problems">
-    <h2>${counts.join(' · ')}${isFiltered && html` <span>in all namespaces</span>`}</h2>
+    <h2>${counts.join(' · ')}</h2>
     <ul>${rows.map(renderRow)}
       ${omitted > 0 && html`<li class="omitted">and ${omitted} more; <code>apiserver why</code> lists all</li>`}</ul>
   </section>`

@@ -1,8 +1,10 @@
-// The search over all kinds.
+// The search over all kinds. The server parses the query: apiserver/dashboard/queries.py has the fields.
 
-import { html } from './lib/html.js'
+import { Component, html } from './lib/html.js'
 import { kindOf } from './objects.js'
+import { request } from './server.js'
 import { Table } from './tables.js'
+import { View } from './view.js'
 
 const COLUMNS = {
   kind: (_, key) => kindOf(key),
@@ -11,34 +13,85 @@ const COLUMNS = {
   status: ({ state, count }) => state ?? count,
   node: ({ node }) => node,
 }
+const OPERATORS = {
+  In: (value, values) => values.includes(value),
+  NotIn: (value, values) => !values.includes(value),
+  Exists: (value) => value !== undefined,
+  DoesNotExist: (value) => value === undefined,
+  Gt: (value, [bound]) => Number(value || Number.NaN) > Number(bound),
+  Lt: (value, [bound]) => Number(value || Number.NaN) < Number(bound),
+}
 
-// A word with "=" must be one of the object's labels. Any other word may be a part of its kind, namespace, name,
-// status or node, or of kubectl's form "pod/web".
-function matches(words, key, { name, count = '', state = count, node = '', labels = '' }) {
-  const text = `${key} ${kindOf(key)}/${name} ${state} ${node}`.toLowerCase()
-  const hasLabel = (word) => labels.toLowerCase().split(' ').includes(word)
-  return words.every((word) => (word.includes('=') ? hasLabel(word) : text.includes(word)))
+// `labels` is a string such as "app=web tier=front".
+function findLabel(labels, key) {
+  const start = ` ${labels}`.indexOf(` ${key}=`)
+  return start < 0 ? undefined : labels.slice(start + key.length + 1).split(' ', 1)[0]
+}
+
+function matches({ terms, requirements }, key, { name, count = '', state = count, node = '', labels = '' }) {
+  const text = `${key} ${state} ${node}`.toLowerCase()
+  const matchesTerm = (term) => {
+    const isOfKind = term.kinds.length > 0 && term.kinds.includes(kindOf(key))
+    if (term.name) return isOfKind && name.startsWith(term.name)
+    return isOfKind || text.includes(term.text.toLowerCase()) || findLabel(labels, term.text) !== undefined
+  }
+  const isMet = ([label, operator, values]) => OPERATORS[operator](findLabel(labels, label), values)
+  return terms.every(matchesTerm) && requirements.every(isMet)
 }
 
 // Returns the matching [key, object] pairs. Those whose whole name is one of the words come first.
-export function search(view, query) {
-  const words = query.toLowerCase().trim().split(/\s+/)
-  const names = words.map((word) => word.split('/').at(-1))
-  const found = view.listAll().filter(([key, object]) => matches(words, key, object))
+function search(view, parsed) {
+  const { namespace, terms } = parsed
+  const names = terms.map(({ text }) => text.toLowerCase().split('/').at(-1))
+  // As in kubectl, -n does not apply to a cluster-scoped kind that the query names.
+  const isInScope = (key, object) =>
+    !namespace || object.namespace || terms.some(({ kinds }) => kinds.includes(kindOf(key)))
+  const all = (namespace === null ? view : new View(view.timeline, namespace)).listAll()
+  const found = all.filter(([key, object]) => isInScope(key, object) && matches(parsed, key, object))
   const groups = Map.groupBy(found, ([, { name }]) => names.includes(name))
   return [...(groups.get(true) || []), ...(groups.get(false) || [])]
 }
 
-export function Results({ view, query }) {
-  const { others, unsearched } = view.timeline
-  let gap = ''
-  if (view.isPast)
-    gap = 'A replay has only the kinds that the dashboard watches, such as nodes, workloads and Services.'
-  else if (!others) gap = 'ConfigMaps, custom resources and other kinds have not been read yet.'
-  else if (unsearched.length > 0) gap = `The search omits kinds that could not be listed: ${unsearched.join(', ')}.`
-  return html`<div class="tables">
-    <${Table} key=${query} title="Search results" columns=${COLUMNS} entries=${search(view, query)}
-      isUnknown=${!view.timeline.isKnown} />
-    ${gap && html`<p class="note">${gap}</p>`}
-  </div>`
+const parse = (query) => request(`query?${new URLSearchParams({ text: query })}`)
+
+// Until the server has responded, or if it cannot, the query counts as plain words.
+function splitWords(query) {
+  const words = query.trim().split(/\s+/)
+  return { namespace: null, terms: words.map((text) => ({ text, kinds: [], name: '' })), requirements: [] }
+}
+
+// Returns the key of the first result, or ''.
+export async function findFirst(view, query) {
+  const parsed = await parse(query).catch(() => splitWords(query))
+  return (!parsed.error && search(view, parsed)[0]?.[0]) || ''
+}
+
+// Needs `query` as its key.
+export class Results extends Component {
+  state = { parsed: splitWords(this.props.query), failure: '' }
+
+  async componentDidMount() {
+    try {
+      const parsed = await parse(this.props.query)
+      if (parsed.error) this.setState({ failure: parsed.error })
+      else if (JSON.stringify(parsed) !== JSON.stringify(this.state.parsed)) this.setState({ parsed })
+    } catch ({ message }) {
+      this.setState({ failure: `Only plain words can be found now: ${message}` })
+    }
+  }
+
+  render({ view }, { parsed, failure }) {
+    const { others, unsearched } = view.timeline
+    let gap = ''
+    if (failure) gap = failure
+    else if (view.isPast)
+      gap = 'A replay has only the kinds that the dashboard watches, such as nodes, workloads and Services.'
+    else if (!others) gap = 'ConfigMaps, custom resources and other kinds have not been read yet.'
+    else if (unsearched.length > 0) gap = `The search omits kinds that could not be listed: ${unsearched.join(', ')}.`
+    return html`<div class="tables">
+      <${Table} title="Search results" columns=${COLUMNS} entries=${search(view, parsed)}
+        isUnknown=${!view.timeline.isKnown} />
+      ${gap && html`<p class="note">${gap}</p>`}
+    </div>`
+  }
 }

@@ -36,7 +36,7 @@ export class Table extends Component {
 const field = (name) => (object) => object[name]
 const NAMED = { namespace: field('namespace'), name: null }
 const MEMBER_COLUMNS = { name: null, role: field('role'), revision: field('revision'), behind: field('lag') }
-const WORKLOAD_COLUMNS = { ...NAMED, kind: (_, key) => kindOf(key), ready: field('count') }
+const WORKLOAD_COLUMNS = { ...NAMED, kind: (_, key) => kindOf(key), ready: ({ count, state }) => count ?? state }
 const SERVICE_COLUMNS = { ...NAMED, 'ready pods': field('count') }
 const POD_COLUMNS = {
   ...NAMED,

@@ -3,13 +3,13 @@
 // Changes are kept in a list. `position` is the number that are shown: the diagram follows the newest, is paused,
 // or steps through them, forwards and backwards.
 
-import { kindOf } from './objects.js'
+import { kindOf, namespaceOf } from './objects.js'
 import { readLines } from './server.js'
 
-const MAX_CHANGES = 5000 // bounds the memory of a tab that stays open; older changes cannot be replayed
+const MAX_CHANGES = 5000 // before and after the position; this bounds the memory of a tab that stays open
 const RETRY_MS = 1000 // one heartbeat, so that a server that is back shows as soon as any other change of health
 const SILENCE_MS = 5000 // the server sends a heartbeat every second
-const SETTLE_MS = 2500 // the list of problems opens only if they last this long: every new pod is unready at first
+const SETTLE_MS = 2500 // the list opens only if problems last this long: a Service may be applied before its pods
 const SLOW_MS = 1100
 const HURRY = 30 // if more changes than this wait to be shown, "slow" goes faster
 
@@ -21,15 +21,16 @@ export class Timeline {
   changes = [] // as the server sent them; `old` holds the previous view models
   position = 0
   speed = 'paused' // 'live', 'slow' or 'paused'
-  problems = null // see apiserver/dashboard/problems.py
+  problems = null // {all, byNamespace}; see apiserver/dashboard/problems.py
   rejected = []
-  others = null // key → labels, for the objects without a view model
+  others = null // [key, object] pairs of the kinds that the server only polls
   unsearched = [] // the kinds that are missing from `others`
   isKnown = false // whether the server has sent the objects
   store = {}
   storeState = '' // changes if a member gets another role, or a component stops or starts
   recent = [] // the changes since the last report of the store
-  outage = '' // why the stream is interrupted
+  outage = '' // why the cluster is unavailable, or the stream is interrupted
+  isInterrupted = false
   onUpdate = () => {} // called when there is anything new to draw
   onChange = () => {} // called with the change when playback advances by one change
 
@@ -55,14 +56,19 @@ export class Timeline {
       } catch (error) {
         this.outage = error.message
       }
+      this.isInterrupted = true
       this.onUpdate()
       await new Promise((resolve) => setTimeout(resolve, RETRY_MS))
     }
   }
 
-  receive({ objects, changes = [], outage, problems, store, ...news }) {
-    Object.assign(this, news)
-    if (problems) this.receiveProblems(problems)
+  receive({ objects, changes = [], outage, problems, problemsByNamespace, others, store, ...news }) {
+    Object.assign(this, news, { isInterrupted: false })
+    if (problems) this.receiveProblems({ all: problems, byNamespace: problemsByNamespace })
+    if (others) {
+      const addName = ([key, item]) => [key, { name: key.split('/').at(-1), namespace: namespaceOf(key), ...item }]
+      this.others = Object.entries(others).map(addName)
+    }
     if (outage !== undefined) this.outage = outage && `${outage[0].toUpperCase()}${outage.slice(1)}.`
     if (objects) this.begin(objects, changes)
     else {
@@ -70,6 +76,7 @@ export class Timeline {
       for (const change of changes) this.recent.push(change)
       if (this.speed === 'live') this.go(this.changes.length)
     }
+    this.trim()
     if (store) this.receiveStore(store)
     this.onUpdate()
   }
@@ -99,7 +106,7 @@ export class Timeline {
       this.problems = this.newestProblems
       this.onUpdate()
     }
-    const wouldOpen = this.problems?.rows.length === 0 && problems.rows.length > 0
+    const wouldOpen = this.problems?.all.rows.length === 0 && problems.all.rows.length > 0
     if (wouldOpen) this.settling ??= setTimeout(show, SETTLE_MS)
     else show()
   }
@@ -137,11 +144,25 @@ export class Timeline {
         if (last) Object.assign(last.objects, change.objects)
       }
     }
-    const surplus = this.changes.length - MAX_CHANGES
-    if (surplus > 0) {
-      if (this.position < surplus) this.go(surplus, false)
-      this.changes.splice(0, surplus)
-      this.position -= surplus
+  }
+
+  // Drops the oldest changes. If a replay is far behind, it merges some of the changes to come instead of moving.
+  trim() {
+    const { changes } = this
+    const ahead = changes.length - this.position - MAX_CHANGES
+    if (ahead > 0) {
+      const index = this.position + MAX_CHANGES / 2
+      const { objects } = changes[index]
+      const merged = changes.splice(index + 1, ahead)
+      for (const change of merged) Object.assign(objects, change.objects)
+      const { time, revision } = merged.at(-1)
+      const line = { actor: 'dashboard', verb: 'skips', object: 'many changes', detail: '', key: '', path: [] }
+      changes[index] = { time, revision, objects, ...line }
+    }
+    const behind = this.position - MAX_CHANGES
+    if (behind > 0) {
+      changes.splice(0, behind)
+      this.position -= behind
     }
   }
 

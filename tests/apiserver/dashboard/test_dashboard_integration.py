@@ -164,7 +164,7 @@ def test_pods_wait_while_the_scheduler_is_paused(page, kube):
     page.get_by_text("Done: apiserver pause scheduler").wait_for()
     kube.apply(WEB)
     sync_api.expect(page.get_by_role("region", name="pods without a node").get_by_role("listitem")).to_have_count(2)
-    page.get_by_text("paused", exact=True).wait_for()
+    page.get_by_role("dialog").get_by_text("paused", exact=True).wait_for()
     page.get_by_role("button", name="Start", exact=True).click()
     page.get_by_role("button", name="web 2/2").wait_for()
 
@@ -235,7 +235,7 @@ def test_a_dashboard_that_is_opened_late_shows_earlier_changes(tab, kube):
     for _ in range(3):
         tab.keyboard.press("ArrowLeft")
     tab.get_by_text("3 to come").wait_for()
-    tab.get_by_role("button", name=re.compile("^web [01].2$")).first.wait_for()
+    tab.get_by_role("button", name=re.compile("web [01].2$")).first.wait_for()
 
 
 def test_a_small_cluster_fills_the_window_and_needs_no_scrollbar(tab, kube):

@@ -39,9 +39,9 @@ def test_one_pod_is_found_among_more_than_a_table_shows(tab, pods, nodes):
 def test_equal_names_in_two_namespaces_are_told_apart(page, kube):
     kube.apply([SHOP, deployment(replicas=1), deployment(replicas=2, namespace="shop")])
     chips = page.get_by_role("region", name="Workloads").get_by_role("button")
-    expect(chips).to_have_text(["web 1/1", "web -n shop 2/2"])
+    expect(chips).to_have_text(["deployment/web 1/1", "deployment/web -n shop 2/2"])
     page.get_by_label("Namespace").select_option("shop")
-    expect(chips).to_have_text(["web -n shop 2/2"])
+    expect(chips).to_have_text(["deployment/web -n shop 2/2"])
     expect(page.locator("button.pod")).to_have_text([re.compile("-n shop")] * 2)
     open_object(page, "deployment/web").get_by_role("heading", name="deployment/web -n shop").wait_for()
 

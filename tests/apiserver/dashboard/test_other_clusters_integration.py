@@ -42,7 +42,9 @@ def test_a_kubeconfig_that_may_read_only_one_namespace(tab, tmp_path):
             expect(tab.get_by_role("alert")).to_contain_text("start the dashboard with --namespace")
         with served("--kubeconfig", str(kubeconfig), "--namespace", "default") as (_, url):
             tab.goto(url)
-            expect(tab.get_by_role("region", name="Workloads").get_by_role("button")).to_have_text(["web 2/2"])
+            expect(tab.get_by_role("region", name="Workloads").get_by_role("button")).to_have_text(
+                ["deployment/web 2/2"]
+            )
             tab.get_by_text("You may not see: Node").wait_for()
             tab.get_by_role("button", name="Tables").click()
             tab.get_by_role("table", name="Nodes unknown").wait_for()

@@ -1,0 +1,111 @@
+"""The state of a pod, a node or a custom resource. The picture, the tables, the search and the details all show it.
+
+It is the STATUS column of `kubectl get`, except where that column misleads: "Running" is also its word for a pod that
+is not ready, for one between two crashes, and for one whose node was killed a moment ago.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from apiserver.client import AnyObject, Object, is_finished, is_mirror, is_ready
+from apiserver.diagnosis.conventions import explain_by_convention
+from apiserver.diagnosis.crashes import Crash, find_crash
+from apiserver.diagnosis.readiness import classify_pod
+from apiserver.diagnosis.verdicts import Severity
+from apiserver.objects.kinds.core.node import node_status
+from apiserver.objects.meta import parse_time
+
+STOPPED = {"kill": "killed", "pause": "paused"}
+CRASHING = "restarted after a crash"
+MIN_PROOF_S, MAX_PROOF_S = 60.0, 600.0
+"""A container has recovered from a crash when it has run twice as long as before the crash, within these bounds.
+
+After the upper bound, the kubelet forgets the crash too, and resets its backoff.
+"""
+LOST_WITH_NODE = ("Unknown", "ContainerStatusUnknown")
+"""The reasons of a container that did not crash, but was gone after its node had restarted."""
+
+
+class Circumstances(NamedTuple):
+    """What an object's state depends on besides the object.
+
+    Attributes:
+        now_s: The time of the cluster's clock, in seconds since the epoch.
+        stopped: "kill" or "pause" for each node and component that is stopped, by name.
+    """
+
+    now_s: float
+    stopped: Mapping[str, str]
+
+
+class PodState(NamedTuple):
+    """`mark` is a class of `classify_pod`. `crash` is the one from which a running container has not recovered yet."""
+
+    text: str
+    mark: str
+    crash: Crash | None = None
+
+
+def read_circumstances(store: AnyObject, host_time_s: float) -> Circumstances:
+    """`store` is the response of GET /kvcluster/members. Only a cluster with a virtual clock reports its time."""
+    return Circumstances(store.get("clockS") or host_time_s, store.get("stopped", {}))
+
+
+def find_pod_state(pod: Object, status: str, circumstances: Circumstances) -> PodState:
+    """`status` is the pod's STATUS column."""
+    mark = classify_pod(pod)
+    if mark == "terminating" or is_finished(pod):
+        return PodState(status, mark)
+    # The components of a fake cluster do not run on the node of their mirror pods.
+    if (verb := circumstances.stopped.get(pod["spec"].get("nodeName", ""))) and not is_mirror(pod):
+        return PodState(f"node {STOPPED[verb]}", "problem")
+    if mark != "problem" and (crash := _find_recent_crash(pod, circumstances.now_s)):
+        return PodState(CRASHING, "problem", crash)
+    return PodState("not ready" if (status, mark) == ("Running", "waiting") else status, mark)
+
+
+def list_last_crashes(pod: Object) -> list[Crash]:
+    """Returns the last run of each container if it has failed, even if the container is ready again."""
+    return [crash for container in _list_statuses(pod) if (crash := find_crash(container))]
+
+
+def _list_statuses(pod: AnyObject) -> list[Any]:
+    status = pod.get("status") or {}
+    return [*(status.get("initContainerStatuses") or ()), *(status.get("containerStatuses") or ())]
+
+
+def _find_recent_crash(pod: Object, now_s: float) -> Crash | None:
+    for container in _list_statuses(pod):
+        if not container.get("restartCount"):
+            continue
+        restarted = ((container.get("state") or {}).get("running") or {}).get("startedAt")
+        crash = find_crash(container)
+        if not restarted or crash is None or crash.terminated.get("reason") in LOST_WITH_NODE:
+            continue
+        started, finished = crash.terminated.get("startedAt"), crash.terminated.get("finishedAt")
+        lasted_s = parse_time(finished) - parse_time(started) if started and finished else 0.0
+        if now_s - parse_time(restarted) < min(MAX_PROOF_S, max(MIN_PROOF_S, 2 * lasted_s)):
+            return crash
+    return None
+
+
+def describe_node(node: Object, circumstances: Circumstances) -> tuple[str, str]:
+    """Returns a node's state, and why it is down; the latter is "" if it is up."""
+    readiness, *others = node_status(node).split(",")
+    causes = [] if is_ready(node) else [readiness]
+    if verb := circumstances.stopped.get(node["metadata"]["name"]):
+        causes.append(STOPPED[verb])
+    outage = ", ".join(causes)
+    return ",".join([outage or readiness, *others]), outage
+
+
+def describe_custom_resource(obj: Object) -> tuple[str, bool]:
+    """Returns the state that a custom resource reports, and whether it is ready."""
+    obstacle = explain_by_convention(obj, is_custom=True)
+    if obstacle is None:
+        return "Ready", True
+    if obstacle.severity is Severity.UNKNOWN:
+        return obstacle.explanation if obj.get("status") else "no status", False
+    return obstacle.summary, False

@@ -133,6 +133,8 @@ CASES = {
     "curl --unix-socket /run/app.sock http://absent": "assumed",
     "wget -nv --spider --no-cache absent": 1,
     "pg_isready -q -h absent -U shop": 2,
+    "pg_isready -h absent -d reports": 2,
+    "pg_isready -h absent -d host=example.com": "assumed",
     "PGHOST=empty pg_isready": 2,
     "pg_isready -d postgres://shop@absent:5432/shop": 2,
     "pg_isready && pg_isready -h /run/postgresql && pg_isready -h web -p 80": "assumed",

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from apiserver.client import find_condition, is_deleting
 from apiserver.client.conditions import explain_staleness
@@ -128,13 +128,20 @@ def check_policy_selector(known: KnownObjects, kind: str, policy: KubeObject) ->
     label_sets = _list_pod_labels(known, namespace)
     if any(map(selector.matches, label_sets)):
         return
+    if label := suggest_label(pod_selector, label_sets):
+        explanation = f"no pod has the labels {selector}; did you mean {label}?"
+        yield Obstacle(NO_POD, explanation, policy, Severity.WARNING, state=State.NO_POD)
+
+
+def suggest_label(pod_selector: api.LabelSelector, label_sets: Sequence[dict[str, str]]) -> str:
+    """Returns a label such as "app=web" if a selector misses a pod only because it misspells that label; or ""."""
+    selector = label_selector_of(pod_selector)
     for wanted in (pod_selector.get("matchLabels") or {}).items():
         for labels in label_sets:
             similar = next((label for label in labels.items() if _is_likely_typo(wanted, label)), None)
-            if similar and selector.matches(labels | dict([wanted])):
-                explanation = f"no pod has the labels {selector}; did you mean {'='.join(similar)}?"
-                yield Obstacle(NO_POD, explanation, policy, Severity.WARNING, state=State.NO_POD)
-                return
+            if similar and similar != wanted and selector.matches(labels | dict([wanted])):
+                return "=".join(similar)
+    return ""
 
 
 def _list_pod_labels(known: KnownObjects, namespace: str) -> list[dict[str, str]]:

@@ -29,6 +29,7 @@ from apiserver.client import (
 from apiserver.controllers import build_job
 from apiserver.diagnosis.dangling import is_redundant
 from apiserver.diagnosis.dependents import has_address, has_class
+from apiserver.diagnosis.ineffective import suggest_label
 from apiserver.diagnosis.known_objects import is_custom
 from apiserver.diagnosis.loading import diagnose
 from apiserver.diagnosis.verdicts import Obstacle, Problem, Severity, State, name_of
@@ -463,18 +464,21 @@ def _unready_finding(manifest: Manifest, problem: Problem, manifests: Sequence[M
             return Finding(
                 "warning", manifest, f"{message}; {creator} may create it", is_mistake=False, is_unknown=True
             )
-    if hope := _explain_hope(problem, rights):
+    if hope := _explain_hope(problem, manifests, rights):
         return Finding("warning", manifest, f"{message}; {hope}", is_mistake=False, is_unknown=True)
     return Finding("not ready", manifest, message)
 
 
-def _explain_hope(problem: Problem, rights: Rights) -> str:
+def _explain_hope(problem: Problem, manifests: Sequence[Manifest], rights: Rights) -> str:
     """Returns why an object that is not ready here may be ready on another cluster, or ""."""
     namespace = problem.object["metadata"].get("namespace", "")
     if missing := _MISSING.search(problem.message):
         pod = rights.find_pod(["create"], f"{missing['kind']}s", namespace)
         return pod and f"{pod} has the right to create it"
     if problem.obstacle.state is State.NO_POD:
+        selector = find_field(problem.object, "spec.selector")
+        if suggest_label({"matchLabels": selector}, _list_pod_labels(manifests, namespace)):
+            return ""
         if namespace == "kube-system":
             return "the pods in kube-system depend on the cluster"
         pod = rights.find_pod(["patch", "update"], "pods", namespace)
@@ -482,6 +486,16 @@ def _explain_hope(problem: Problem, rights: Rights) -> str:
     if problem.kind in ("Job", "CronJob") and _ATTACHED_ELSEWHERE.search(problem.message):
         return "that depends on the node that the pod gets"
     return ""
+
+
+def _list_pod_labels(manifests: Sequence[Manifest], namespace: str) -> list[dict[str, str]]:
+    """Returns the labels of each pod and pod template among the manifests of a namespace, which may be invalid."""
+    label_sets = (
+        find_field(obj, "metadata.labels" if obj["kind"] == "Pod" else "spec.template.metadata.labels")
+        for obj in (manifest.object for manifest in manifests)
+        if (find_field(obj, "metadata.namespace") or "default") == namespace
+    )
+    return [{key: str(value) for key, value in labels.items()} for labels in label_sets if isinstance(labels, dict)]
 
 
 def _may_create(obj: Object, name: str, *, is_mountable: bool) -> bool:

@@ -74,6 +74,15 @@ def test_a_service_may_get_its_pods_elsewhere(check):
     assert code == 0 and "has the right to set labels" in output and "depend on the cluster" in output, output
 
 
+@pytest.mark.parametrize("namespace", ["default", "kube-system"])
+def test_a_misspelled_selector_is_not_excused(check, namespace):
+    web, misspelled = pod("web"), service(80, namespace=namespace)
+    web["metadata"] |= {"namespace": namespace, "labels": {"app": "web"}}
+    misspelled["spec"]["selector"] = {"app": "wbe"}
+    code, output = check(*allow("patch", "pods"), web, misspelled)
+    assert code == 1 and "no pod has the labels app=wbe" in output, output
+
+
 def test_an_unused_port_is_a_warning_unless_an_ingress_needs_it(check):
     objects = (serving("web", 8080), service("plain", "secure"))
     code, output = check(*objects)

@@ -14,6 +14,7 @@ from typing import Any
 from apiserver.sandbox.home_dir import TOOL_PATHS
 from apiserver.testing.renewed_tokens import RenewedToken, write_renewed_kubeconfig
 from kvcluster.support.files.private_files import write_private_file
+from kvcluster.support.files.user_files import read_file
 
 CLUSTER_VARIABLES = re.compile(r"KUBE(?!_FEATURE_|BUILDER_)|K8S_|HELM_KUBE|ETCDCTL_")
 """The beginnings of the variables that name a cluster or its credentials. KUBE_FEATURE_* are client-go's feature gates."""
@@ -36,6 +37,24 @@ def list_caches() -> list[str]:
     """Returns the paths on the host that the command's tools may write to, because of HOME or an inherited variable."""
     named = [value for name, value in os.environ.items() if "CACHE" in name or name in ("GOPATH", "GOCOVERDIR")]
     return [*filter(os.path.isabs, named), *(os.path.expanduser(f"~/{shared}") for shared in SHARED_PATHS)]
+
+
+def build_go_variables(directory: str) -> dict[str, str]:
+    """Returns the variables with which `go run` keeps its temporary files in `directory`, although TMPDIR is read-only.
+
+    An image would already contain the program. cgo ignores GOTMPDIR, so Go's tools get a TMPDIR that the program does not.
+    """
+    flags = f"""'-toolexec=env "TMPDIR={directory}"' {os.environ.get("GOFLAGS") or _read_saved_go_flags()}"""
+    return {"GOTMPDIR": directory, "GOFLAGS": flags.rstrip()}
+
+
+def _read_saved_go_flags() -> str:
+    """Returns what `go env -w GOFLAGS=…` has saved. Go ignores that if the variable is set."""
+    try:
+        settings = read_file(Path(os.environ.get("GOENV") or os.path.expanduser("~/.config/go/env")))
+    except OSError:
+        return ""
+    return "".join(re.findall(r"^GOFLAGS=(.*)", os.fsdecode(settings), re.MULTILINE)[-1:])
 
 
 def write_kubeconfig(directory: Path, kubeconfig: dict[str, Any], token: RenewedToken | None) -> str:

@@ -106,3 +106,18 @@ def test_a_read_only_root_includes_tmp(kube: LocalCluster, tmp_path, mount_path:
     kube.apply(pod("p", containers=[main], volumes=[{"name": "scratch", "emptyDir": {}}], restartPolicy="Never"))
     kube.wait("pod/p", "Succeeded", timeout_s=WAIT_S)
     assert kube.logs("pod/p").strip() == writable.strip() and (tmp_path / "x").exists()
+
+
+@pytest.mark.parametrize(("variable", "kept"), [("-mod=mod", "-mod=mod"), ("", "-tags=saved")])
+def test_the_tools_of_go_have_a_tmpdir_under_a_read_only_root(kube, monkeypatch, tmp_path, variable: str, kept: str):
+    (tmp_path / "env").write_text("GOPROXY=off\nGOFLAGS=-tags=saved\n")
+    monkeypatch.setenv("GOENV", str(tmp_path / "env"))
+    monkeypatch.setenv("GOFLAGS", variable)
+    # Go splits both GOFLAGS and the value of -toolexec into words as a shell does, and cgo creates its files as mktemp does.
+    script = 'eval "set -- $GOFLAGS"; eval "${1#-toolexec=} mktemp" >/dev/null && ! mktemp 2>/dev/null && echo "$2"'
+    kube.pods(name="p").run(["sh", "-c", script])
+    kube.apply(
+        pod("p", containers=[container(securityContext={"readOnlyRootFilesystem": True})], restartPolicy="Never")
+    )
+    kube.wait("pod/p", "Succeeded", timeout_s=WAIT_S)
+    assert kube.logs("pod/p").strip() == kept

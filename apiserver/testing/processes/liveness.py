@@ -43,10 +43,14 @@ def record_liveness(state: Liveness, result: ProbeResult) -> Liveness:
     return state._replace(failures=state.failures + 1)
 
 
+def find_startup_limit_s(probe: api.Probe) -> float:
+    """Returns after how long a kubelet restarts a container that fails this startup probe."""
+    return probe.get("initialDelaySeconds", 0) + probe["failureThreshold"] * probe["periodSeconds"]
+
+
 def find_startup_wait_s(probe: api.Probe) -> float:
     """Returns how long to wait for the port of a startup probe: as long as a kubelet would, within a limit."""
-    allowed_s = probe.get("initialDelaySeconds", 0) + probe["failureThreshold"] * probe["periodSeconds"]
-    return min(allowed_s, MAX_STARTUP_WAIT_S)
+    return min(find_startup_limit_s(probe), MAX_STARTUP_WAIT_S)
 
 
 def describe_closed_port(container: api.Container, kind: str, failure: str) -> str:

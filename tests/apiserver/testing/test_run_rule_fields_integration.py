@@ -40,7 +40,7 @@ def serve(kube: LocalCluster, **probes: dict) -> None:
 
 
 def test_a_failing_liveness_probe_restarts_the_process(kube: LocalCluster):
-    serve(kube, startupProbe=probe("/"), livenessProbe=probe("/missing"))
+    serve(kube, startupProbe=probe("/") | {"failureThreshold": 600}, livenessProbe=probe("/missing"))
     kube.wait(
         "pod/p", lambda obj: obj["status"].get("containerStatuses", [{}])[0].get("restartCount"), timeout_s=WAIT_S
     )
@@ -50,7 +50,7 @@ def test_a_failing_liveness_probe_restarts_the_process(kube: LocalCluster):
 
 
 def test_a_startup_probe_keeps_the_container_unready(kube: LocalCluster):
-    serve(kube, startupProbe=probe("/started") | {"failureThreshold": 30})
+    serve(kube, startupProbe=probe("/started") | {"failureThreshold": 600})
     assert not kube.wait("pod/p", "Running", timeout_s=WAIT_S)["status"]["containerStatuses"][0]["ready"]
     kube.exec("pod/p", ["touch", "/pages/started"])
     kube.wait("pod/p", "Ready", timeout_s=WAIT_S)
@@ -60,6 +60,17 @@ def test_a_port_that_has_never_been_open_gets_a_warning(kube: LocalCluster):
     with pytest.warns(UserWarning, match="startup probe of the container .* its port never opened"):
         serve(kube, startupProbe=probe("/", 8099))
         kube.wait("pod/p", "Ready", timeout_s=WAIT_S)
+
+
+@pytest.mark.filterwarnings("error")
+def test_a_port_that_opens_within_the_limit_of_the_startup_probe_gets_no_warning(kube: LocalCluster, monkeypatch):
+    monkeypatch.setattr("apiserver.testing.processes.liveness.MAX_STARTUP_WAIT_S", 0.0)
+    kube.pods(name="p").run(["sh", "-c", 'until [ -f /pages/go ]; do sleep 0.1; done; exec "$@"', "sh", *SERVER])
+    main = container(startupProbe=probe("/missing") | {"failureThreshold": 600}, **PAGES)
+    kube.apply(pod("p", containers=[main], volumes=[{"name": "pages", "emptyDir": {}}]))
+    kube.wait("pod/p", "Ready", timeout_s=WAIT_S)
+    kube.exec("pod/p", ["touch", "/pages/go"])
+    kube.wait("pod/p", lambda obj: not obj["status"]["containerStatuses"][0]["ready"], timeout_s=WAIT_S)
 
 
 def test_a_timeout_is_no_failure_and_an_open_port_starts_the_count_anew():

@@ -1,4 +1,4 @@
-"""A real etcd before 3.5.5 denies watches in ways that must not harm the client's other watches."""
+"""A real etcd before 3.5.6 denies watches in ways that must not harm the client's other watches."""
 
 from __future__ import annotations
 

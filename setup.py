@@ -16,9 +16,9 @@ COMPILED = {
     "kvcluster/client": "codec",
     "kvcluster/support/configuration": "go_durations",
     "kvcluster/support/encoding": "varints",
-    "kvcluster/server": "connections driver",
+    "kvcluster/server": "connections",
     "apiserver/client": "objects",
-    "apiserver/objects/meta": "causes codec objects offloading patches result_cache selectors strategic typed",
+    "apiserver/objects/meta": "causes codec objects patches result_cache selectors strategic typed",
     "apiserver/objects/meta/apply": "apply_merge compare field_set managed_fields overlay shape",
     "apiserver/objects/meta/values": "names quantity times",
     "apiserver/objects/kinds": "resource_lists catalogs decoding features fields metadata strategy",
@@ -37,7 +37,8 @@ COMPILED = {
 }
 """{directory: modules and packages in it}: where the servers spend their time, apart from coroutines.
 
-mypyc makes coroutines no faster, and rejects asynchronous generators and weak references to its classes. So the API server's
+No compiled module has a coroutine: mypyc 2.5 throws an error into one with a deprecated call, which fails under `-W error`.
+mypyc also makes coroutines no faster, and rejects asynchronous generators and weak references to its classes. So the API server's
 packages that wait for the store or for clients stay Python. The same is true of the classes that they use all the time, such as
 requests and the watch cache: compiled, their attributes take interpreted code longer to read.
 

@@ -18,7 +18,7 @@ from kvcluster.bench.plan import Plan
 from kvcluster.support.concurrency.tasks import finish_all
 from kvcluster.support.errors import STORE_ERRORS
 
-TIMEOUT_S = 2.0
+TIMEOUT_S = 5.0
 """An endpoint that has not responded by then is not checked, because a run may begin while a member is down."""
 
 

@@ -38,17 +38,25 @@ with LocalCluster(nodes=1) as kube:
 """
 
 
-@pytest.mark.parametrize("table", ["COMPILED", "INTERPRETED"])
-def test_setup_py_names_modules_that_exist(table: str):
+def list_modules(table: str) -> set[Path]:
+    """Returns the modules that a table of setup.py names."""
     (value,) = (
         node.value
         for node in ast.parse((ROOT / "setup.py").read_text()).body
         if isinstance(node, ast.Assign) and ast.unparse(node.targets[0]) == table
     )
-    for directory, names in ast.literal_eval(value).items():
-        for name in names.split():
-            path = ROOT / directory / name
-            assert path.is_dir() or path.with_suffix(".py").exists(), path
+    paths = [ROOT / directory / name for directory, names in ast.literal_eval(value).items() for name in names.split()]
+    return {module for path in paths for module in (path.rglob("*.py") if path.is_dir() else [path.with_suffix(".py")])}
+
+
+@pytest.mark.parametrize("table", ["COMPILED", "INTERPRETED"])
+def test_setup_py_names_modules_that_exist(table: str):
+    assert [module for module in list_modules(table) if not module.exists()] == []
+
+
+def test_no_compiled_module_has_a_coroutine():
+    compiled = list_modules("COMPILED") - list_modules("INTERPRETED")
+    assert [module for module in compiled if "async def" in module.read_text()] == []
 
 
 def copy_bytecode(installed: Path) -> None:

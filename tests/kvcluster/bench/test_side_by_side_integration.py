@@ -18,9 +18,15 @@ from kvcluster.bench.report.compare import Side
 from kvcluster.bench.report.side_by_side import compare_side_by_side, judge_cpu
 from kvcluster.harness.claims import Outcome
 from tests.helpers.ports import free_ports
+from tests.helpers.waiting import WAIT_S
 from tests.kvcluster.bench.test_command_integration import run_bench
 
 PLAN = Plan(workload="put", rate=100, duration_s=10)
+
+
+@pytest.fixture(autouse=True)
+def wait_for_slow_endpoints(monkeypatch):
+    monkeypatch.setattr("kvcluster.bench.clusters.TIMEOUT_S", WAIT_S)
 
 
 def build_side(name, pid, cpu_s, operations=1000):

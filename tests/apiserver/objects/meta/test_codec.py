@@ -37,6 +37,7 @@ def test_duplicates_below_long_keys_take_little_memory():
         tracemalloc.stop()
 
 
+@pytest.mark.pure  # compiled functions have no limit of recursion, and decode this body as Go does
 def test_a_deep_value_that_a_later_key_replaces_is_rejected():
     with pytest.raises(StatusError) as caught:
         decode_json(b'{"a":' + b"[" * 1000 + b"]" * 1000 + b',"a":1}')

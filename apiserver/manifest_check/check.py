@@ -40,6 +40,7 @@ from apiserver.manifest_check.dumps import excuse_omissions, restore_manifests
 from apiserver.manifest_check.files import Finding, Manifest
 from apiserver.manifest_check.pod_limit import enforce_pod_limit
 from apiserver.manifest_check.rights import Rights
+from apiserver.objects import api
 from apiserver.objects.meta import find_field, is_condition_true, walk_strings
 from apiserver.objects.placement.volumes import LOCAL_PROVISIONER, PROVISIONED_BY, storage_class_of
 from kvcluster.support.concurrency.tasks import race
@@ -66,6 +67,7 @@ PRE_INSTALL_HINT = (
     "Helm runs this hook before the chart's other objects, and before hooks with a higher weight or a later name"
 )
 POST_DELETE_HINT = "Helm runs this hook after it has deleted the chart's other objects"
+_HINTS = {helm_hooks.PRE_INSTALL: PRE_INSTALL_HINT, helm_hooks.POST_DELETE: POST_DELETE_HINT}
 VOLUME_DRIVER = "volumes.kvcluster"
 INGRESS_ADDRESS = "192.0.2.1"
 CERT_MANAGER = "cert-manager.io/"
@@ -89,6 +91,12 @@ class Commands(Protocol):
     async def set_status(self, reference: str, status: Object, *, namespace: str) -> Object: ...
 
 
+class Reports(Protocol):
+    """What the check needs to know from the simulated nodes."""
+
+    def list_awaited_services(self, pod: api.Pod) -> list[str]: ...
+
+
 class Target(Protocol):
     """The cluster to which the manifests are applied: a `LocalBackend` with a manual clock."""
 
@@ -97,6 +105,9 @@ class Target(Protocol):
 
     @property
     def objects(self) -> Commands: ...
+
+    @property
+    def reports(self) -> Reports: ...
 
     def client(self) -> Client: ...
 
@@ -258,6 +269,10 @@ class _Hooks:
             services = {each["metadata"]["uid"]: by_name.get(name_of(each, "Service")) for each in stored}
         diagnosis = await diagnose(self._cluster.client(), uids={uid, *services})
         self._add(await _find_unexamined(self._cluster, {uid: hook}, diagnosis.unlisted))
+        missing = await self._find_awaited_service(uid) if helm_hooks.is_awaited(hook) else None
+        if missing is not None:
+            message = f"it waits for {missing.name}, which does not exist in the phase {phase}"
+            self._add([_add_hint(Finding("not ready", hook, message), phase)])
         for problem in diagnosis.problems:
             if problem.object["metadata"]["uid"] != uid:
                 service = services[problem.object["metadata"]["uid"]]
@@ -268,12 +283,24 @@ class _Hooks:
                 continue
             if problem.obstacle.is_progressing and not helm_hooks.is_awaited(hook):
                 continue  # Helm does not wait for it
-            finding = _to_finding(hook, problem, creators, self._rights)
-            if phase == helm_hooks.PRE_INSTALL and finding.is_mistake:
-                finding = finding._replace(message=f"{finding.message}; {PRE_INSTALL_HINT}")
-            if phase == helm_hooks.POST_DELETE and finding.is_mistake:
-                finding = finding._replace(message=f"{finding.message}; {POST_DELETE_HINT}")
-            self._add([finding])
+            if missing is None or problem.severity is Severity.WARNING:
+                self._add([_add_hint(_to_finding(hook, problem, creators, self._rights), phase)])
+
+    async def _find_awaited_service(self, uid: str) -> Manifest | None:
+        """Returns a Service of the manifests that does not exist now, and that the pod or the Job with this UID waits for."""
+        pods, _ = await self._cluster.client().list_all(api.PODS)
+        awaited = {
+            key
+            for pod in pods
+            if uid
+            in (pod["metadata"]["uid"], *(owner["uid"] for owner in pod["metadata"].get("ownerReferences") or ()))
+            for key in self._cluster.reports.list_awaited_services(pod)
+        }
+        awaited -= {*self._routed, *map(_key_of, await self._cluster.objects.list("services"))}
+        services = (
+            each for each in self._manifests if (each.object["apiVersion"], each.object["kind"]) == ("v1", "Service")
+        )
+        return next((service for service in services if _key_of(service.object) in awaited), None)
 
     async def _delete(self, objects: Sequence[Object]) -> None:
         for obj in objects:
@@ -287,6 +314,18 @@ class _Hooks:
     def _add(self, findings: Sequence[Finding]) -> None:
         """A hook of several phases can have the same finding in each."""
         self.findings += [finding for finding in findings if finding not in self.findings]
+
+
+def _key_of(obj: Object) -> str:
+    """Returns the "namespace/name" of an object, which may be invalid."""
+    return f"{find_field(obj, 'metadata.namespace') or 'default'}/{find_field(obj, 'metadata.name')}"
+
+
+def _add_hint(finding: Finding, phase: str) -> Finding:
+    """Adds to the mistake of a hook why the chart's objects are missing in its phase."""
+    if finding.is_mistake and phase in _HINTS:
+        return finding._replace(message=f"{finding.message}; {_HINTS[phase]}")
+    return finding
 
 
 async def _run(cluster: Target, seconds: float) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from apiserver.nodes.reports.assumptions import Assumptions
+from apiserver.objects import api
 from apiserver.objects.placement.ordinals import ENDLESS_ROLLOUT
 from apiserver.objects.placement.volumes import MISSING_DATA_SOURCE
 from apiserver.testing.local_backend.planes import Planes
@@ -33,6 +34,11 @@ class Reports:
     def read_assumptions(self) -> Assumptions:
         """Returns what the nodes have assumed about containers, including those of deleted pods."""
         return self._planes.current.builtin.assumptions.read()
+
+    def list_awaited_services(self, pod: api.Pod) -> list[str]:
+        """Returns the "namespace/name" of each Service that has no address, and that a simulated pod waits for."""
+        fleet = self._planes.current.builtin.fleet
+        return [] if fleet is None else fleet.list_awaited_services(pod)
 
     def take_new_assumptions(self) -> Assumptions:
         """Returns what was assumed since the last call, even if a restore has removed it from the record since."""

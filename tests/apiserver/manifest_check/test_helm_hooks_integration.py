@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from apiserver.cli.app import app
 from apiserver.client import Object
 from tests.apiserver.diagnosis.test_verdicts import CRD, cache
-from tests.helpers.builders import config_map, container, deployment, job
+from tests.helpers.builders import config_map, container, deployment, job, service
 
 READS_SETTINGS = {"envFrom": [{"configMapRef": {"name": "settings"}}]}
 SETTINGS = config_map("settings")
@@ -90,6 +90,48 @@ def test_the_order_of_a_chart(tmp_path: Path, objects: list[Object], not_ready: 
 @pytest.mark.parametrize(("file", "code"), [("existing.yaml", 0), ("shop/charts/db/templates/settings.yaml", 1)])
 def test_a_hook_finds_only_the_objects_of_files_outside_its_chart(tmp_path: Path, file: str, code: int):
     assert check(tmp_path, {file: [SETTINGS], "shop/templates/job.yaml": [hook(migration())]})[0] == code
+
+
+WAIT = "until pg_isready -h db; do sleep 1; done"
+DATABASE = service("db", {"port": 5432}, selector={"app": "web"})
+
+
+def script(text: str, kind: str = "Job") -> Object:
+    built = job("wait")
+    spec = built["spec"]["template"]["spec"]
+    variables = [{"name": "DB", "value": "db.default.svc"}]
+    spec["containers"] = [container(command=["sh", "-c", text], env=variables)]
+    return built if kind == "Job" else {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "wait"}, "spec": spec}
+
+
+@pytest.mark.parametrize(
+    ("waiting", "phase"),
+    [
+        (script(WAIT), "pre-install"),
+        (script(WAIT), "post-delete"),
+        (script(WAIT, "Pod"), "pre-install"),
+        (script("until nc -z $DB 5432; do sleep 2; done; ./migrate"), "pre-install"),
+    ],
+)
+def test_a_hook_waits_in_vain_for_a_service_of_its_chart(tmp_path: Path, waiting: Object, phase: str):
+    code, output = check(tmp_path, {"chart.yaml": [DATABASE, deployment(), hook(waiting, phase)]})
+    assert code == 1 and output.startswith("not ready: "), output
+    assert f"it waits for service/db, which does not exist in the phase {phase}" in output, output
+
+
+@pytest.mark.parametrize(
+    ("text", "phase", "is_unknown"),
+    [
+        ("sleep 5000", "pre-install", True),
+        ("pg_isready -h db; sleep 5000", "pre-install", True),
+        ("for i in 1 2 3; do pg_isready -h db && break; sleep 900; done", "pre-install", True),
+        ("until pg_isready -h other; do sleep 1; done", "pre-install", True),
+        (WAIT, "post-install", False),
+    ],
+)
+def test_other_waits_of_a_hook_are_no_mistakes(tmp_path: Path, text: str, phase: str, is_unknown: bool):
+    _, output = check(tmp_path, {"chart.yaml": [DATABASE, deployment(), hook(script(text), phase)]})
+    assert "not ready:" not in output and output.startswith("unknown: job/wait ") == is_unknown, output
 
 
 def test_a_hook_finds_the_namespace_of_its_chart(tmp_path: Path):

@@ -20,7 +20,7 @@ from apiserver.dashboard.states import CRASHING, Circumstances, describe_node, f
 from apiserver.diagnosis.changes import ObjectChange
 from apiserver.diagnosis.known_objects import RESOURCES, WORKLOADS
 from apiserver.diagnosis.readiness import describe_unready_state
-from apiserver.features import DEFAULT_VERSION, find_features, using_features
+from apiserver.features import using_client_features
 from apiserver.objects.kinds.builtin import catalog
 from apiserver.objects.kinds.core.pod_row import summarize_pod
 from apiserver.objects.placement.resources import parse_resource_list, pod_requests
@@ -48,7 +48,7 @@ def read_columns(kind: str, obj: Object, now_s: float = 0.0) -> dict[str, Any]:
     """Returns the object's row in `kubectl get -o wide`, by column name. Ages are relative to `now_s`."""
     resource = catalog.find(*resource_name(WATCHED[kind]))
     assert resource is not None
-    with using_features(find_features(DEFAULT_VERSION)):  # the dashboard is a client, and has no cluster's features
+    with using_client_features():
         row = resource.row(obj, now_s)
     return {column.name: cell for column, cell in zip(resource.columns, row, strict=True)}
 

@@ -27,6 +27,7 @@ from apiserver.features.feature_set import (
     parse_gates,
     parse_pin,
     parse_version,
+    using_client_features,
     using_features,
 )
 from apiserver.features.gates import GATES

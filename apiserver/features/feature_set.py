@@ -12,7 +12,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Set
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from contextvars import ContextVar
 from functools import cache
 from typing import Literal, cast
@@ -205,3 +205,8 @@ def using_features(features: FeatureSet) -> Iterator[None]:
         yield
     finally:
         CURRENT_FEATURES.reset(token)
+
+
+def using_client_features() -> AbstractContextManager[None]:
+    """Like `using_features`, for code that clients run too: outside of a cluster, it follows the default version."""
+    return using_features(CURRENT_FEATURES.get(None) or find_features(DEFAULT_VERSION))

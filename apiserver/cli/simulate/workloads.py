@@ -32,6 +32,7 @@ from apiserver.diagnosis.kinds import (
     is_replicated,
 )
 from apiserver.errors import StatusError
+from apiserver.features import using_client_features
 from apiserver.objects import api, kinds
 from apiserver.objects.placement.ordinals import first_ordinal, ordinal_of, replicas_of
 from kvcluster.cli.running import UsageError
@@ -89,7 +90,8 @@ def expand_workloads(workloads: Objects, pods: Objects, nodes: Objects) -> list[
     expansions = []
     for workload in sorted(workloads, key=lambda workload: workload["kind"] != "DaemonSet"):
         try:
-            expansions.append(expander.expand(workload))
+            with using_client_features():
+                expansions.append(expander.expand(workload))
         except StatusError as cause:
             raise UsageError(f"{describe(workload)} is not valid: {cause.message}") from cause
     _name_pods([pod for expansion in expansions for pod in expansion.pods], pods)

@@ -184,6 +184,7 @@ def test_no_document_is_ignored_without_a_note(simulate: Simulate):
     [
         (builders.config_map("c"), "pods, only ConfigMap"),
         (builders.deployment(replicas="three"), "deployment/web is not valid: "),
+        (builders.deployment(template_spec={"containers": [{"name": 1}]}), "cannot unmarshal number"),
         (builders.deployment(replicas=-1), "deployment/web is not valid: replicas is negative"),
         (builders.deployment(template={}), "its pod template has no containers"),
         (builders.deployment(template_spec={"containers": builders.requesting(cpu="lots")}), "web is not valid: "),

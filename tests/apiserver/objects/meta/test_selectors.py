@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from contextvars import Context
 from typing import Any
 
 import pytest
@@ -201,3 +202,9 @@ def test_only_recent_selectors_are_cached(parse):
     for number in range(100):
         parse(f"app=other-{number}")
     assert parse("app=web") is not selector
+
+
+@pytest.mark.parametrize("text", ["a/b/c=d", "a" * 64, "app=-web"])
+def test_an_invalid_label_selector_gets_its_error_outside_of_a_cluster(text: str):
+    with pytest.raises(StatusError, match="unable to parse requirement"):
+        Context().run(parse_label_selector, text)

@@ -28,26 +28,36 @@ function findLabel(labels, key) {
   return start < 0 ? undefined : labels.slice(start + key.length + 1).split(' ', 1)[0]
 }
 
-function matches({ terms, requirements }, key, { name, count = '', state = count, node = '', labels = '' }) {
-  const text = `${key} ${state} ${node}`.toLowerCase()
-  const matchesTerm = (term) => {
-    const isOfKind = term.kinds.length > 0 && term.kinds.includes(kindOf(key))
-    if (term.name) return isOfKind && name.startsWith(term.name)
-    return isOfKind || text.includes(term.text.toLowerCase()) || findLabel(labels, term.text) !== undefined
-  }
-  const isMet = ([label, operator, values]) => OPERATORS[operator](findLabel(labels, label), values)
-  return terms.every(matchesTerm) && requirements.every(isMet)
+const texts = new WeakMap() // by object; a change replaces the object
+
+function textOf(key, object) {
+  const { count = '', state = count, node = '' } = object
+  if (!texts.has(object)) texts.set(object, `${key} ${state} ${node}`.toLowerCase())
+  return texts.get(object)
+}
+
+// Returns a function that tests a [key, object] pair.
+function compileTerm({ text, kinds, name }) {
+  const isOfKind = (key) => kinds.length > 0 && kinds.includes(kindOf(key))
+  if (name) return ([key, object]) => object.name.startsWith(name) && isOfKind(key)
+  const lower = text.toLowerCase()
+  const hasLabel = ({ labels }) => labels.includes(text) && findLabel(labels, text) !== undefined
+  return ([key, object]) => textOf(key, object).includes(lower) || isOfKind(key) || hasLabel(object)
+}
+
+function compileRequirement([label, operator, values]) {
+  return ([, { labels }]) => OPERATORS[operator](findLabel(labels, label), values)
 }
 
 // Returns the matching [key, object] pairs. Those whose whole name is one of the words come first.
-function search(view, parsed) {
-  const { namespace, terms } = parsed
+function search(view, { namespace, terms, requirements }) {
   const names = terms.map(({ text }) => text.toLowerCase().split('/').at(-1))
   // As in kubectl, -n does not apply to a cluster-scoped kind that the query names.
-  const isInScope = (key, object) =>
+  const isInScope = ([key, object]) =>
     !namespace || object.namespace || terms.some(({ kinds }) => kinds.includes(kindOf(key)))
   const all = (namespace === null ? view : new View(view.timeline, namespace)).listAll()
-  const found = all.filter(([key, object]) => isInScope(key, object) && matches(parsed, key, object))
+  const tests = [...terms.map(compileTerm), ...requirements.map(compileRequirement), isInScope]
+  const found = tests.reduce((entries, test) => entries.filter(test), all)
   const groups = Map.groupBy(found, ([, { name }]) => names.includes(name))
   return [...(groups.get(true) || []), ...(groups.get(false) || [])]
 }

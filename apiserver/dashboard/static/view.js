@@ -47,7 +47,7 @@ export class View {
   listAll() {
     const kinds = new Set([...FIRST_KINDS, ...this.timeline.kinds.keys()])
     const others = this.others.filter(([key]) => this.includes(key))
-    return [...[...kinds].flatMap((kind) => this.listWithMirrors(kind)), ...others]
+    return [].concat(...[...kinds].map((kind) => this.listWithMirrors(kind)), others)
   }
 
   // The problems of the chosen namespace, and those of nodes and the control plane. Only the present is diagnosed.

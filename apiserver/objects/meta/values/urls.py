@@ -11,6 +11,7 @@ from typing import NamedTuple
 from urllib.parse import quote as percent_encode
 from urllib.parse import unquote, unquote_plus, unquote_to_bytes
 
+from apiserver.features import is_enabled
 from apiserver.objects.meta.codec import go_quote
 from apiserver.objects.meta.values.addresses import parse_address
 
@@ -113,6 +114,8 @@ def _check(text: str, forbidden: re.Pattern[str]) -> None:
 
 def _parse_host(text: str) -> str:
     """Validates and decodes a host with an optional port."""
+    if text.rfind("[") > 0 and is_enabled("IpLiteralStartsHost"):
+        raise ValueError("invalid IP-literal")
     is_literal = "[" in text
     if is_literal and "]" not in text:
         raise ValueError("missing ']' in host")

@@ -55,14 +55,13 @@ async def test_a_review_of_an_unknown_token_reports_an_error(http):
         (
             "selfsubjectaccessreviews",
             {},
-            "spec.resourceAttributes: Invalid value: null: exactly one of nonResourceAttributes or "
-            "resourceAttributes must be specified",
+            "spec: Invalid value: null: exactly one of nonResourceAttributes or resourceAttributes must be specified",
         ),
         (
             "selfsubjectaccessreviews",
             review(nonResourceAttributes={"path": "/", "verb": "get"}),
-            'spec.nonResourceAttributes: Invalid value: {"path":"/","verb":"get"}: cannot be specified in combination '
-            "with resourceAttributes",
+            'spec: Invalid value: {"path":"/","verb":"get"}: exactly one of nonResourceAttributes or '
+            "resourceAttributes must be specified",
         ),
         (
             "subjectaccessreviews",

@@ -33,6 +33,9 @@ NEWER_OUTCOMES = {
     "terminated-pods resize spec.containers.resources": _NEWER,
     "horizontalpodautoscalers* * metadata.generation:removed": _NEWER,
     "volumeattachments status status.*Error.errorCode:invalid": _NEWER,  # the recorded version drops the field
+    # The recorded version drops allocatedResourcesStatus. These probes have no valid health, or an ephemeral container.
+    "*pods status status.*Statuses.allocatedResourcesStatus.resources.*": _NEWER,
+    "*pods status status.ephemeralContainerStatuses.allocatedResourcesStatus.name*": _NEWER,
 }
 
 

@@ -209,4 +209,5 @@ def using_features(features: FeatureSet) -> Iterator[None]:
 
 def using_client_features() -> AbstractContextManager[None]:
     """Like `using_features`, for code that clients run too: outside of a cluster, it follows the default version."""
-    return using_features(CURRENT_FEATURES.get(None) or find_features(DEFAULT_VERSION))
+    current = CURRENT_FEATURES.get(None)
+    return using_features(find_features(DEFAULT_VERSION) if current is None else current)

@@ -78,6 +78,11 @@ def _read_log(kube: LocalCluster) -> None:
     kube.logs("pod/first")
 
 
+def _execute(kube: LocalCluster) -> None:
+    kube.wait("pod/first", "Running", timeout_s=5)
+    kube.exec("pod/first", ["true"])
+
+
 def _read_store_url(kube: LocalCluster) -> None:
     with suppress(RuntimeError):  # it has no port
         _ = kube.store_url
@@ -101,6 +106,8 @@ RECORDS: Records = {
     LocalCluster.explore: no_fault({"operator": ["true"], "scenario": print}, not_used="it changes only copies"),
     LocalCluster.create: no_fault({"manifests": pod("first")}),
     LocalCluster.logs: no_fault({"reference": "pod/first"}, use=_read_log),
+    LocalCluster.exec: no_fault({"reference": "pod/first", "command": ["true"]}, use=_execute),
+    LocalCluster.port_forward: no_fault({"reference": "pod/first", "port": 80}, not_used="it needs a real process"),
     LocalCluster.apply: no_fault({"manifests": [deployment(), build_crd("other.example.com")]}),
     LocalCluster.install: no_fault({"manifests": installation()[1:2]}),
     LocalCluster.wait: no_fault({"reference": "configmap/settings", "timeout_s": 0.1}),

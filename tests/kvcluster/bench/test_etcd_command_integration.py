@@ -100,6 +100,7 @@ def plan_of(monkeypatch: pytest.MonkeyPatch) -> PlanOf:
         raise LoadError("no server")
 
     monkeypatch.setattr("kvcluster.cli.bench.run_plan", run_plan)
+    monkeypatch.setattr("kvcluster.cli.bench_sweep.run_plan", run_plan)
 
     def run(line: str) -> Plan:
         with pytest.raises(SystemExit):

@@ -72,7 +72,7 @@ def _validate_spec(level: api.PriorityLevelConfiguration) -> Causes:
 
 
 def _validate_type(type_: str, path: str, choices: tuple[str, ...]) -> list[Cause]:
-    return choice(type_, path, choices, nullable=not is_enabled("ZeroValuesOnlyRequired"))
+    return choice(type_, path, choices, nullable=not is_enabled("PriorityLevelTypesRequired"))
 
 
 def _validate_shares(holder: _Shares, path: str) -> list[Cause]:

@@ -1,8 +1,8 @@
 """Responses to 1,501 valid and invalid objects equal those of real kube-apiservers: errors, warnings and objects.
 
 testdata/golden_requests.jsonl.gz has one request a line: [method, path, body, status, warnings, result]. They are dry runs, so
-their order does not matter. `zcat` shows them. The responses are those of 1.36.2. golden_requests_1.34.jsonl.gz has those of
-1.34.3 that differ: [number of the request, status, warnings, result].
+their order does not matter. `zcat` shows them. The responses are those of 1.36.2. golden_requests_1.34.jsonl.gz and
+golden_requests_1.37.jsonl.gz have those of 1.34.3 and 1.37.0 that differ: [number of the request, status, warnings, result].
 """
 
 from __future__ import annotations
@@ -25,7 +25,6 @@ from tests.apiserver.server.http.recordings import differences, normalize
 protocol = each_protocol()
 
 RECORDED = Path(__file__).parent / "testdata/golden_requests.jsonl.gz"
-OLDER = RECORDED.with_name("golden_requests_1.34.jsonl.gz")
 
 ACCEPTED = {
     "135": "the message contains versions of a CustomResourceDefinition in Go's syntax",
@@ -34,13 +33,6 @@ ACCEPTED = {
     "570-571": "an empty list is dropped before validation",
 }
 """{numbers of requests: why their responses may differ}"""
-NEWER = {
-    "301-302 317": "1.37 turns a feature on: maxUnavailable of StatefulSets, autoscalers that scale to zero",
-    "963-966 1367-1368": "1.37 turns a feature on: VolumeLimitScaling, SELinuxMount",
-    "879 885-887 911 915-916 928": "1.37 has removed a field",
-    "985-986": "1.37 has a new field",
-}
-"""How the default version differs from 1.36."""
 
 EXISTING = (
     ("/api/v1/namespaces", {"metadata": {"name": "d1"}}),
@@ -70,11 +62,11 @@ def load(path: Path) -> list[list[Any]]:
 @pytest.mark.parametrize("version", [DEFAULT_VERSION, "1.34", "1.36"])
 async def test_responses_to_recorded_requests_equal_those_of_kube_apiserver(version: KubernetesVersion):
     recorded = load(RECORDED)
-    for number, *response in load(OLDER) if version == "1.34" else ():
-        recorded[number - 1][3:] = response
-    reasons = ACCEPTED | NEWER if version == DEFAULT_VERSION else ACCEPTED
+    if version != "1.36":
+        for number, *response in load(RECORDED.with_name(f"golden_requests_{version}.jsonl.gz")):
+            recorded[number - 1][3:] = response
     async with serve(ApiServerConfig(version=version)) as http:
-        await replay(http, recorded, {number for text in reasons for number in numbers(text)})
+        await replay(http, recorded, {number for text in ACCEPTED for number in numbers(text)})
 
 
 async def replay(http: Http, recorded: list[list[Any]], accepted: set[int]) -> None:

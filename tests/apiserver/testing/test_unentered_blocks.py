@@ -126,6 +126,8 @@ def test_every_method_that_returns_a_context_manager_takes_effect_or_fails():
                 tried.add(method)
                 if label == "etcd.aio" and name == "client":
                     continue  # the client works without a block, but needs a running loop; test_async_classes.py uses it
+                if name == "port_forward":
+                    continue  # only its block gives the port, so no test can rely on a call without one
                 try:
                     result = call(receiver, name)
                 except UnusedFaultError:  # such as `drop_watches`, which acts at once and finds no watch

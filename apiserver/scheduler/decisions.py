@@ -133,6 +133,10 @@ class DecisionLog:
         entry = self._decisions.get(uid)
         return None if entry is None else entry[0]
 
+    def forget(self, uid: str) -> None:
+        if (entry := self._decisions.pop(uid, None)) is not None:
+            self._size_bytes -= entry[1]
+
     def add(self, uid: str, decision: Decision) -> None:
         scores = decision.scores or {}
         sets = 3 + len(decision.rejected) + sum(map(len, scores.values()))
@@ -141,8 +145,7 @@ class DecisionLog:
             self._last_names = decision.names
             size_bytes += 8 * len(decision.names)
 
-        if (earlier := self._decisions.pop(uid, None)) is not None:
-            self._size_bytes -= earlier[1]
+        self.forget(uid)
         self._decisions[uid] = decision, size_bytes
         self._size_bytes += size_bytes
         while self._size_bytes > MAX_BYTES:

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from apiserver import SimulationError, StatusError
+from apiserver import LocalCluster, SimulationError, StatusError
 from apiserver.testing.access import backend_of, thread_of
 from tests.apiserver.testing.pod_network.pods import expose, start_client, start_server
 from tests.apiserver.testing.pod_network.pods import kube as kube
@@ -96,8 +96,9 @@ def test_the_working_directory(kube, tmp_path, monkeypatch):
         assert run_pod(kube, ["sh", "-c", "ls src; pwd"], "local", working_dir="/data") == f"{tmp_path}\n"
     with pytest.raises(ValueError, match="no such directory"):
         kube.pods().run(["pwd"], cwd="scr")
-    with pytest.raises(SimulationError, match="'/dtaa' of the rule run is neither"):
-        run_pod(kube, ["pwd"], "typo", cwd="/dtaa")
+    # The error comes from the call that is waiting, or else from the end of the block.
+    with pytest.raises(SimulationError, match="'/dtaa' of the rule run is neither"), LocalCluster() as other:
+        run_pod(other, ["pwd"], "typo", cwd="/dtaa")
 
 
 def test_only_the_cache_of_the_hosts_desktop_is_inherited(kube, tmp_path, monkeypatch):

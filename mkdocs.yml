@@ -6,7 +6,7 @@ use_directory_urls: false
 theme:
   name: material
   font: false
-  features: [navigation.footer, search.highlight, content.code.copy]
+  features: [navigation.tabs, navigation.sections, navigation.footer, search.highlight, content.code.copy]
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default

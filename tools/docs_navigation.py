@@ -1,8 +1,8 @@
 """A hook of MkDocs that builds the site's navigation from docs/all-pages.md, so that the two cannot differ.
 
-    ## Run load tests                    a section of the navigation
-    ### Watches                          a section inside that one
-    - [Tutorial](bench.md): …            a page, which the navigation shows with its own title
+    ## Guides                            a tab of the site
+    ### Load tests                       a section of that tab's sidebar
+    - [Your first load test](bench.md)   a page, which the sidebar shows with the text of this link
 
 To add a page to the navigation or to move it, edit docs/all-pages.md. `make docs` fails for a page that is missing there.
 """
@@ -16,17 +16,22 @@ from typing import TYPE_CHECKING, TypeAlias
 if TYPE_CHECKING:
     from mkdocs.config.defaults import MkDocsConfig
 
-Navigation: TypeAlias = "list[str | dict[str, Navigation]]"
-"""The format of `nav` in mkdocs.yml: an item is the path of a page, or a section as {title: items}."""
+Navigation: TypeAlias = "list[dict[str, str | Navigation]]"
+"""The format of `nav` in mkdocs.yml: an item is a page as {title: path}, or a section as {title: items}."""
 
 OVERVIEW = "all-pages.md"
-PAGE_LINK = re.compile(r"\]\(([^)#:]+\.md)\)")
+PAGE_LINK = re.compile(r"\[([^]]+)\]\(([^)#:]+\.md)\)")
 """A link to a whole page of the site. A link to a heading or to another site is only a cross-reference."""
+
+
+def as_title(markdown: str) -> str:
+    """MkDocs shows a title as plain text, so the marks of code would be visible."""
+    return markdown.replace("`", "")
 
 
 def build_navigation(overview: str) -> Navigation:
     """Returns the navigation for the text of docs/all-pages.md."""
-    navigation: Navigation = ["index.md", OVERVIEW]
+    navigation: Navigation = [{"Home": [{"kvcluster": "index.md"}, {"All pages": OVERVIEW}]}]
     group = navigation
     section = navigation
     for line in overview.splitlines():
@@ -36,9 +41,9 @@ def build_navigation(overview: str) -> Navigation:
             navigation.append({line.removeprefix("## "): group})
         elif line.startswith("### "):
             section = []
-            group.append({line.removeprefix("### "): section})
+            group.append({as_title(line.removeprefix("### ")): section})
         else:
-            section.extend(PAGE_LINK.findall(line))
+            section.extend({as_title(text): path} for text, path in PAGE_LINK.findall(line))
     return navigation
 
 

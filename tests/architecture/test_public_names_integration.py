@@ -11,7 +11,7 @@ from pathlib import Path
 from types import ModuleType
 
 ROOT = Path(__file__).resolve().parents[2]
-SOURCES = ("README.md", "docs/*.md", "examples/**/*.md", "examples/**/*.py", "tests/**/*.py")
+SOURCES = ("README.md", "docs/*.md", "docs/reference/*.md", "examples/**/*.md", "examples/**/*.py", "tests/**/*.py")
 """The reference in docs/api is left out, because it is generated from the public names."""
 
 

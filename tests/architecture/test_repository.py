@@ -14,6 +14,7 @@ import pytest
 
 from apiserver.config import KUBERNETES_VERSION
 from apiserver.features import RELEASES
+from tests.helpers.guides import list_pages
 
 ROOT = Path(__file__).resolve().parents[2]
 
@@ -39,7 +40,7 @@ def test_tables_about_kubernetes_are_up_to_date():
 
 def test_the_documentation_names_the_version_of_kubernetes_that_is_served():
     """Older versions are those `since` which something is as it is."""
-    for path in [ROOT / "README.md", *(ROOT / "docs").glob("*.md")]:
+    for path in [ROOT / "README.md", *list_pages()]:
         named = re.findall(r"(?<!since\s)Kubernetes\s1\.(\d+)", path.read_text())
         assert {f"1.{minor}" for minor in named} <= {*RELEASES}, path
 

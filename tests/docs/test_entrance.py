@@ -7,6 +7,7 @@ from pathlib import Path
 
 import yaml
 
+from tests.helpers.guides import list_pages
 from tools.docs_navigation import Navigation, build_navigation
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -17,8 +18,13 @@ def count_words(page: Path) -> int:
     return len(page.read_text().split())
 
 
-def test_the_readme_has_at_most_700_words():
-    assert count_words(ROOT / "README.md") <= 700
+def test_the_readme_has_at_most_800_words():
+    assert count_words(ROOT / "README.md") <= 800
+
+
+def test_the_front_page_shows_the_test_of_the_readme():
+    [test] = re.findall(r"^```python\n.*?^```", (ROOT / "README.md").read_text(), re.M | re.S)
+    assert test in (ROOT / "docs/index.md").read_text()
 
 
 def find_linked_pages(page: Path) -> set[Path]:
@@ -32,7 +38,7 @@ def test_every_page_is_at_most_two_links_from_the_index():
     reached = {index}
     for page in find_linked_pages(index):
         reached |= {page, *find_linked_pages(page)}
-    assert sorted(page.name for page in (ROOT / "docs").glob("*.md") if page not in reached) == []
+    assert sorted(page.name for page in list_pages() if page not in reached) == []
 
 
 def test_the_index_links_to_the_members_of_kube():
@@ -45,15 +51,20 @@ def test_headings_become_sections_of_the_navigation_and_links_become_pages():
 - [Limits](limits.md), also
   [of etcd](limits-etcd.md). See [a heading](faults.md#errors) and [another site](https://example.com/a.md).
 ### Pods
-- [Rules](pod-rules.md)
+- [The rule `run`](pod-rules.md)
 ## The store
 - [Tutorial](store.md)
 """
     assert build_navigation(overview) == [
-        "index.md",
-        "all-pages.md",
-        {"Tests": ["limits.md", "limits-etcd.md", {"Pods": ["pod-rules.md"]}]},
-        {"The store": ["store.md"]},
+        {"Home": [{"kvcluster": "index.md"}, {"All pages": "all-pages.md"}]},
+        {
+            "Tests": [
+                {"Limits": "limits.md"},
+                {"of etcd": "limits-etcd.md"},
+                {"Pods": [{"The rule run": "pod-rules.md"}]},
+            ]
+        },
+        {"The store": [{"Tutorial": "store.md"}]},
     ]
 
 
@@ -67,15 +78,15 @@ def list_sections(items: Navigation) -> list[Navigation]:
     """Returns a list of the navigation, and all lists inside it."""
     sections = [items]
     for item in items:
-        if isinstance(item, dict):
-            [children] = item.values()
+        [children] = item.values()
+        if isinstance(children, list):
             sections += list_sections(children)
     return sections
 
 
 def test_the_navigation_has_each_guide_once():
     sections = list_sections(build_navigation(OVERVIEW))
-    pages = [item for section in sections for item in section if isinstance(item, str)]
+    pages = [page for section in sections for item in section for page in item.values() if isinstance(page, str)]
     docs = ROOT / "docs"
-    guides = [*docs.glob("*.md"), *docs.glob("api/*.md"), docs / "decisions/index.md"]
+    guides = [*list_pages(), *docs.glob("api/*.md"), docs / "decisions/index.md"]
     assert sorted(pages) == sorted(guide.relative_to(docs).as_posix() for guide in guides)

@@ -25,7 +25,7 @@ def list_commands(page: Path) -> list[str]:
 
 
 def test_the_readme_installs_with_pip_before_its_two_make_commands():
-    install, up, _, test = list_commands(ROOT / "README.md")
+    install, _, up, _, test = list_commands(ROOT / "README.md")
     assert "pip install ." in install
     assert (up.strip(), test.strip()) == ("make up", "make test")
 
@@ -71,7 +71,7 @@ def test_no_page_installs_the_project_from_pypi():
 
 
 def check_cluster_of_the_readme(clone: Path, environment: dict[str, str]) -> None:
-    up, in_another_terminal = list_commands(ROOT / "README.md")[1:3]
+    up, in_another_terminal = list_commands(ROOT / "README.md")[2:4]
     with subprocess.Popen(
         ["sh", "-ec", up], cwd=clone, env=environment, stdout=subprocess.PIPE, text=True, start_new_session=True
     ) as cluster:

@@ -17,11 +17,12 @@ import yaml
 from apiserver.cli.app import app as apiserver_app
 from kvcluster.cli.app import app as kvcluster_app
 from kvcluster.cli.serving import main_serve
+from tests.helpers.guides import list_pages
 from tests.helpers.processes import RUN_PYTEST, run_etcd
 from tests.helpers.waiting import WAIT_S
 
 ROOT = Path(__file__).resolve().parents[2]
-PAGES = [ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md"))]
+PAGES = [ROOT / "README.md", *list_pages()]
 LIFECYCLE_PAGE = ROOT / "docs/operator-lifecycle.md"
 """Its snippets form one test file and start processes, so test_operator_lifecycle_integration.py runs them."""
 SNIPPET = re.compile(r"^```(\w+)\n(.*?)^```", re.M | re.S)
@@ -39,7 +40,8 @@ def snippets(language: str) -> list[pytest.param]:
     for page in PAGES:
         for number, match in enumerate(SNIPPET.finditer(page.read_text()), 1):
             if match[1] == language and (page, language) != (LIFECYCLE_PAGE, "python"):
-                found.append(pytest.param(match[2], id=f"{page.name}-{number}"))
+                directory = "reference_" if page.parent.name == "reference" else ""  # a guide may have the same name
+                found.append(pytest.param(match[2], id=f"{directory}{page.name}-{number}"))
     return found
 
 

@@ -13,6 +13,7 @@ from pathlib import Path
 import pytest
 
 from kvcluster.support.shell import format_command, format_export
+from tests.helpers.guides import list_pages
 from tests.helpers.shells import SHELLS, paste
 from tests.helpers.waiting import WAIT_S
 
@@ -43,7 +44,7 @@ def list_commands(page: Path) -> Iterator[str]:
 
 
 def test_documented_commands_have_no_comments_and_quote_variables_and_brackets():
-    pages = [*ROOT.glob("*.md"), *ROOT.glob("*/README.md"), *ROOT.glob("docs/*.md"), *ROOT.glob("examples/*/*.md")]
+    pages = [*ROOT.glob("*.md"), *ROOT.glob("*/README.md"), *list_pages(), *ROOT.glob("examples/*/*.md")]
     commands = [(page.name, command) for page in pages for command in list_commands(page)]
     assert ("README.md", "kvcluster down") in commands
     mistakes = []

@@ -24,7 +24,7 @@ COMPILED = {
     "apiserver/objects/kinds": "resource_lists catalogs decoding features fields metadata strategy",
     "apiserver/objects/kinds/core": "pod pod_subresources pod_update",
     "apiserver/objects/kinds/pod_template": "containers environment placement resources template volumes",
-    "apiserver/objects/placement": "nodes port_conflicts resizing resources",
+    "apiserver/objects/semantics": "nodes port_conflicts resizing resources",
     "apiserver/objects/protobuf": "decoder encoder envelope wire",
     "apiserver/server/registry": "metadata writes",
     "apiserver/server/storage": "interning",

@@ -33,18 +33,18 @@ lazy from apiserver.server import Credentials, User
 lazy from apiserver.server.fault_injection import LoggedRequest
 lazy from apiserver.server.fault_injection.matching import FaultMatch, Match
 lazy from apiserver.server.fault_injection.watches import WatchMatch
-lazy from apiserver.testing.handles import AsyncRequests, Requests
+lazy from apiserver.testing.commands.objects import ObjectCommands
+lazy from apiserver.testing.handles.nodes import AsyncDevice, AsyncNode, Device, Node
+lazy from apiserver.testing.handles.pods import AsyncPods, AsyncRule, Pods, Rule
+lazy from apiserver.testing.handles.requests import AsyncRequests, Requests
 lazy from apiserver.testing.kube import KubeCluster
 lazy from apiserver.testing.kube_async import AsyncKubeCluster
 lazy from apiserver.testing.local import LocalCluster
 lazy from apiserver.testing.local_async import AsyncLocalCluster
-lazy from apiserver.testing.node_handles import AsyncDevice, AsyncNode, Device, Node
-lazy from apiserver.testing.objects import ObjectCommands
+lazy from apiserver.testing.manifests.webhooks import WebhookEndpoint
 lazy from apiserver.testing.operator.handles import AsyncOperator, Operator
-lazy from apiserver.testing.pod_handles import AsyncPods, AsyncRule, Pods, Rule
 lazy from apiserver.testing.processes.errors import OperatorStartError
 lazy from apiserver.testing.processes.obstacles import find_run_obstacle
-lazy from apiserver.testing.webhooks import WebhookEndpoint
 lazy from kvcluster.harness.faults.handles import AsyncFault, Fault
 lazy from kvcluster.support.concurrency.failed_checks import InvalidResultError, TaskFailedError
 lazy from kvcluster.support.errors import ConfigError, IncompleteRecordError, UnusedFaultError

@@ -19,7 +19,7 @@ from apiserver.cluster.runtimes import check_runtime, parse_extra_mounts
 from apiserver.errors import ORDINARY_ERRORS, UnusableHostError, ignoring
 from apiserver.features.delays import Delays
 from apiserver.nodes.simulated import DeviceSource, Fleet, add_rules
-from apiserver.testing.label_selectors import reject_reference
+from apiserver.testing.commands.label_selectors import reject_reference
 from kvcluster.cli.running import UsageError
 from kvcluster.support.concurrency.lifecycle import EXIT_S
 from kvcluster.support.concurrency.tasks import Tasks

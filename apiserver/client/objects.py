@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from apiserver.objects import api
 from apiserver.objects.meta import AnyObject, Object, is_condition_true
-from apiserver.objects.placement.references import MIRROR
+from apiserver.objects.semantics.references import MIRROR
 
 
 def is_mirror(pod: api.Pod | Object) -> bool:

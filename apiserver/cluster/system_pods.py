@@ -19,7 +19,7 @@ from apiserver.errors import StatusError, ignoring
 from apiserver.nodes.reports.pod_conditions import build_pod_conditions, preserve_timestamps
 from apiserver.objects import api
 from apiserver.objects.meta import format_time
-from apiserver.objects.placement.nodes import is_external_node
+from apiserver.objects.semantics.nodes import is_external_node
 from kvcluster.support.concurrency.tasks import Nursery
 from kvcluster.support.timing import unpatched
 

@@ -7,7 +7,7 @@ The controllers call these functions. So does a fake cluster, whose controllers 
 from __future__ import annotations
 
 from apiserver.objects import api
-from apiserver.objects.placement.volumes import LOCAL_PROVISIONER
+from apiserver.objects.semantics.volumes import LOCAL_PROVISIONER
 
 ROOT_CA = "kube-root-ca.crt"
 IS_DEFAULT = "storageclass.kubernetes.io/is-default-class"

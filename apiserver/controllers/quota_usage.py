@@ -7,7 +7,7 @@ from collections import Counter
 from apiserver.client import Object, Objects
 from apiserver.objects import api
 from apiserver.objects.meta import format_quantity, parse_quantity, quantity_format, sum_quantities
-from apiserver.objects.placement.quotas import DeviceObjects, is_in_scope, usage_of
+from apiserver.objects.semantics.quotas import DeviceObjects, is_in_scope, usage_of
 
 Usage = tuple[tuple[str, str], ...]
 """The usage of one object, such as (("pods", "1"), ("requests.cpu", "10m"))."""

@@ -53,7 +53,7 @@ from apiserver.objects import api
 from apiserver.objects.kinds.core.default_container import find_default_container
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import encode_yaml, format_local_time, parse_time
-from apiserver.objects.placement.services import SERVICE_NAME, is_endpoint_ready
+from apiserver.objects.semantics.services import SERVICE_NAME, is_endpoint_ready
 from kvcluster.support.concurrency.tasks import Nursery
 from kvcluster.support.timing import unpatched
 from kvcluster.support.wording import and_more

@@ -45,7 +45,7 @@ from apiserver.diagnosis.crash_logs import BackgroundCrashLogs
 from apiserver.diagnosis.health import check_health
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.meta import format_local_time
-from apiserver.objects.placement.services import service_key_of
+from apiserver.objects.semantics.services import service_key_of
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.timing import unpatched
 

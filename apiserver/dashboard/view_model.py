@@ -23,8 +23,8 @@ from apiserver.diagnosis.readiness import describe_unready_state
 from apiserver.features import using_client_features
 from apiserver.objects.kinds.builtin import catalog
 from apiserver.objects.kinds.core.pod_row import summarize_pod
-from apiserver.objects.placement.resources import parse_resource_list, pod_requests
-from apiserver.objects.placement.services import is_endpoint_ready, service_key_of
+from apiserver.objects.semantics.resources import parse_resource_list, pod_requests
+from apiserver.objects.semantics.services import is_endpoint_ready, service_key_of
 
 WATCHED = {
     **RESOURCES,

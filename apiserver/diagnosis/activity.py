@@ -26,8 +26,8 @@ from apiserver.diagnosis.verdicts import name_of
 from apiserver.objects import api
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import find_field
-from apiserver.objects.placement.resource_claims import claim_devices
-from apiserver.objects.placement.services import SERVICE_NAME, is_endpoint_ready
+from apiserver.objects.semantics.resource_claims import claim_devices
+from apiserver.objects.semantics.services import SERVICE_NAME, is_endpoint_ready
 from kvcluster.support.wording import and_more, pluralize
 
 NODE_CONTROLLER = "Node controller"

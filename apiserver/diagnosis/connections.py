@@ -2,7 +2,7 @@
 
     a pod, a workload, a Service or an address ─► parties ─► a verdict for each pair ─► one ConnectionVerdict
 
-objects/placement/routing.py finds the parties behind an address, and network_policies.py judges each pair.
+objects/semantics/routing.py finds the parties behind an address, and network_policies.py judges each pair.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from apiserver.diagnosis.known_objects import WORKLOADS, is_custom
 from apiserver.diagnosis.verdicts import name_of
 from apiserver.errors import ORDINARY_ERRORS
 from apiserver.objects import api
-from apiserver.objects.placement.dns_records import list_named_endpoints
-from apiserver.objects.placement.network_policies import (
+from apiserver.objects.semantics.dns_records import list_named_endpoints
+from apiserver.objects.semantics.network_policies import (
     API_SERVER_KEY,
     Party,
     Policies,
@@ -29,7 +29,7 @@ from apiserver.objects.placement.network_policies import (
     list_addresses,
     list_slice_endpoints,
 )
-from apiserver.objects.placement.routing import (
+from apiserver.objects.semantics.routing import (
     DNS_KEY,
     Obstacle,
     Routing,
@@ -42,7 +42,7 @@ from apiserver.objects.placement.routing import (
     route_address,
     route_service,
 )
-from apiserver.objects.placement.services import is_headless
+from apiserver.objects.semantics.services import is_headless
 from kvcluster.support.concurrency.tasks import run_all
 
 Address = IPv4Address | IPv6Address

@@ -27,8 +27,8 @@ from apiserver.diagnosis.verdicts import Obstacle, Severity, State
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects import api
 from apiserver.objects.meta import is_condition_true
-from apiserver.objects.placement.references import REFERENCE_FIELDS, Need, Reference, find_references
-from apiserver.objects.placement.volumes import PROVISIONED_BY, storage_class_of
+from apiserver.objects.semantics.references import REFERENCE_FIELDS, Need, Reference, find_references
+from apiserver.objects.semantics.volumes import PROVISIONED_BY, storage_class_of
 
 _DANGLING = "dangling reference"
 _BOOTSTRAP_LABEL = "kubernetes.io/bootstrapping"

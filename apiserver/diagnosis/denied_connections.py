@@ -15,9 +15,9 @@ from apiserver.diagnosis.named_services import NamedService, find_named_services
 from apiserver.diagnosis.verdicts import Problem, Severity, name_of
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects import api
-from apiserver.objects.placement.network_policies import Verdict, list_addresses
-from apiserver.objects.placement.references import find_references
-from apiserver.objects.placement.routing import Source, find_service, list_routes
+from apiserver.objects.semantics.network_policies import Verdict, list_addresses
+from apiserver.objects.semantics.references import find_references
+from apiserver.objects.semantics.routing import Source, find_service, list_routes
 
 
 async def add_denials(client: Client, problems: Sequence[Problem]) -> Sequence[Problem]:

@@ -21,8 +21,8 @@ from apiserver.diagnosis.readiness import NOT_OBSERVED, describe_unready_state
 from apiserver.diagnosis.verdicts import Obstacle, Severity, State
 from apiserver.objects import api
 from apiserver.objects.meta import LabelSelector, label_selector_of
-from apiserver.objects.placement.references import Need, find_references
-from apiserver.objects.placement.volumes import IS_PROVISIONED_LOCALLY, storage_class_of
+from apiserver.objects.semantics.references import Need, find_references
+from apiserver.objects.semantics.volumes import IS_PROVISIONED_LOCALLY, storage_class_of
 
 Explain = Callable[[str, KubeObject], Obstacle | None]
 """ReadinessExplainer.explain: given a kind and an object, returns the obstacle to its readiness."""

@@ -1,4 +1,4 @@
-"""The `View` of `can_connect` (objects/placement/routing.py). A pod that is not ready yet counts as an endpoint."""
+"""The `View` of `can_connect` (objects/semantics/routing.py). A pod that is not ready yet counts as an endpoint."""
 
 from __future__ import annotations
 
@@ -7,9 +7,9 @@ from collections.abc import Sequence
 
 from apiserver.client import is_deleting, is_finished, is_ready, key_of
 from apiserver.objects import api
-from apiserver.objects.placement.network_policies import find_target_port, list_addresses
-from apiserver.objects.placement.routing import list_entrances, list_node_addresses, list_pod_entrances
-from apiserver.objects.placement.services import service_key_of
+from apiserver.objects.semantics.network_policies import find_target_port, list_addresses
+from apiserver.objects.semantics.routing import list_entrances, list_node_addresses, list_pod_entrances
+from apiserver.objects.semantics.services import service_key_of
 
 
 class Forecast:

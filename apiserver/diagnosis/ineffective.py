@@ -28,10 +28,10 @@ from apiserver.diagnosis.readiness import describe_unready_state
 from apiserver.diagnosis.verdicts import Obstacle, Severity, State
 from apiserver.objects import api
 from apiserver.objects.meta import label_selector_of
-from apiserver.objects.placement.claim_templates import find_missing_volumes
-from apiserver.objects.placement.mirroring import find_exemption, find_repeated_port_name, join_subsets
-from apiserver.objects.placement.ordinals import is_in_range, ordinal_of
-from apiserver.objects.placement.services import SERVICE_NAME
+from apiserver.objects.semantics.claim_templates import find_missing_volumes
+from apiserver.objects.semantics.mirroring import find_exemption, find_repeated_port_name, join_subsets
+from apiserver.objects.semantics.ordinals import is_in_range, ordinal_of
+from apiserver.objects.semantics.services import SERVICE_NAME
 
 ENDPOINT_KINDS = ("Endpoints", "EndpointSlice")
 APP_LABELS = ("app", "app.kubernetes.io/name", "k8s-app")

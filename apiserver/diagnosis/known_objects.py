@@ -18,7 +18,7 @@ from apiserver.diagnosis.kinds import (
 )
 from apiserver.objects import api
 from apiserver.objects.meta import LabelSelector, label_selector_of
-from apiserver.objects.placement.references import Reference
+from apiserver.objects.semantics.references import Reference
 
 if TYPE_CHECKING:
     from apiserver.objects.kinds.resource import Resource

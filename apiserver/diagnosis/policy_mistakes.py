@@ -23,7 +23,7 @@ from apiserver.diagnosis.known_objects import KnownObjects, is_custom
 from apiserver.diagnosis.named_services import find_named_services, list_texts
 from apiserver.diagnosis.verdicts import Obstacle, Severity
 from apiserver.objects import api
-from apiserver.objects.placement.network_policies import (
+from apiserver.objects.semantics.network_policies import (
     API_SERVER,
     DNS_PORT,
     Direction,
@@ -38,7 +38,7 @@ from apiserver.objects.placement.network_policies import (
     list_served_ports,
     read_policy,
 )
-from apiserver.objects.placement.services import is_headless
+from apiserver.objects.semantics.services import is_headless
 
 DNS_PORTS = (DNS_PORT, 5353)
 """The DNS pods of OpenShift listen on port 5353."""

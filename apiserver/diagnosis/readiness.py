@@ -27,7 +27,7 @@ from apiserver.diagnosis.kinds import (
 from apiserver.objects import api
 from apiserver.objects.kinds.core.pod_row import pod_status
 from apiserver.objects.meta import find_field, is_condition_true
-from apiserver.objects.placement.network_policies import NOT_ENFORCED_REASON
+from apiserver.objects.semantics.network_policies import NOT_ENFORCED_REASON
 
 STARTING = ("", "ContainerCreating", "PodInitializing")
 """Generic waiting reasons that do not identify the cause. An Event has the details."""

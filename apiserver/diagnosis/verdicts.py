@@ -17,7 +17,7 @@ from apiserver.diagnosis.kinds import (
     KubeObject,
 )
 from apiserver.objects import api
-from apiserver.objects.placement.references import Reference
+from apiserver.objects.semantics.references import Reference
 
 
 class Verdict(StrEnum):

@@ -42,7 +42,7 @@ from apiserver.manifest_check.pod_limit import enforce_pod_limit
 from apiserver.manifest_check.rights import Rights
 from apiserver.objects import api
 from apiserver.objects.meta import find_field, is_condition_true, walk_strings
-from apiserver.objects.placement.volumes import LOCAL_PROVISIONER, PROVISIONED_BY, storage_class_of
+from apiserver.objects.semantics.volumes import LOCAL_PROVISIONER, PROVISIONED_BY, storage_class_of
 from kvcluster.support.concurrency.tasks import race
 from kvcluster.virtual_time.virtual_clock import VirtualClock
 

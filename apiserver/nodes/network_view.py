@@ -1,4 +1,4 @@
-"""The objects that decide where a connection goes (objects/placement/routing.py), in the caches of informers."""
+"""The objects that decide where a connection goes (objects/semantics/routing.py), in the caches of informers."""
 
 from __future__ import annotations
 
@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from apiserver.client import Informer
 from apiserver.objects import api
-from apiserver.objects.placement.routing import list_entrances, list_node_addresses, list_pod_entrances
-from apiserver.objects.placement.services import service_key_of
+from apiserver.objects.semantics.routing import list_entrances, list_node_addresses, list_pod_entrances
+from apiserver.objects.semantics.services import service_key_of
 
 _BY_SERVICE, _BY_ENTRANCE = "service", "entrance"
 

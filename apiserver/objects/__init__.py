@@ -1,1 +1,1 @@
-"""API objects: their types (api), API machinery (meta), built-in kinds (kinds), pod helpers (placement) and protobuf."""
+"""API objects: their types (api), API machinery (meta), built-in kinds (kinds), their meaning (semantics) and protobuf."""

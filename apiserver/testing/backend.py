@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any, Protocol
 
 from apiserver.client import TimerClock, Transport
-from apiserver.testing.objects import ObjectCommands
-from apiserver.testing.service_accounts import AccountUse
+from apiserver.testing.client_env.service_accounts import AccountUse
+from apiserver.testing.commands.objects import ObjectCommands
 from kvcluster.support.concurrency.lifecycle import Lifecycle
 
 

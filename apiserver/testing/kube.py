@@ -21,11 +21,11 @@ from subprocess import CompletedProcess
 from typing import Any, Self, overload
 
 from apiserver.client import Client, Manifests, Object, PatchType
-from apiserver.testing.env_blocks import EnvBlock
+from apiserver.testing.client_env.env_blocks import EnvBlock
+from apiserver.testing.commands.objects import MaybeNone, Patch
 from apiserver.testing.kube_async import AsyncKubeCluster
-from apiserver.testing.objects import MaybeNone, Patch
+from apiserver.testing.manifests.webhooks import WebhookEndpoint
 from apiserver.testing.states import Until
-from apiserver.testing.webhooks import WebhookEndpoint
 from kvcluster.harness.callers import BlockingCaller
 from kvcluster.harness.faults.checks import Checks
 from kvcluster.harness.reprs import format_repr

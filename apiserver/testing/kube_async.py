@@ -14,11 +14,11 @@ from typing import Any, Self, overload
 
 from apiserver.client import Client, Manifests, Object, PatchType
 from apiserver.testing.backend import Backend
-from apiserver.testing.env_blocks import AsyncAccountBlock, ClientEnvironment, EnvBlock
+from apiserver.testing.client_env.env_blocks import AsyncAccountBlock, ClientEnvironment, EnvBlock
+from apiserver.testing.commands.objects import MaybeNone, Patch
+from apiserver.testing.manifests.webhooks import WebhookEndpoint
 from apiserver.testing.method_marks import Effect, has_effect, in_process_only
-from apiserver.testing.objects import MaybeNone, Patch
 from apiserver.testing.states import Until
-from apiserver.testing.webhooks import WebhookEndpoint
 from kvcluster.harness.callers import AsyncCaller, in_cluster_loop, must_be_awaited
 from kvcluster.harness.faults.checks import Checks
 from kvcluster.harness.reprs import format_repr

@@ -44,11 +44,11 @@ from apiserver.nodes.simulated import NodeHandle, PodRule
 from apiserver.protocols.capability_url import HOST, CapabilityUrl
 from apiserver.protocols.method_calls import ApiMethod, call_method
 from apiserver.server.fault_injection import LoggedRequest
+from apiserver.testing.handles.nodes import AsyncNode
 from apiserver.testing.local_async import AsyncLocalCluster
 from apiserver.testing.local_backend import LocalBackend
+from apiserver.testing.manifests.webhooks import WebhookEndpoint
 from apiserver.testing.method_marks import is_in_process_only
-from apiserver.testing.node_handles import AsyncNode
-from apiserver.testing.webhooks import WebhookEndpoint
 from kvcluster.harness.callers import DirectCaller
 from kvcluster.harness.faults.handles import AsyncFault
 from kvcluster.harness.faults.rules import FaultRule

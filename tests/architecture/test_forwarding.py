@@ -24,13 +24,13 @@ from apiserver.server.fault_injection.faults import ApiFaults
 from apiserver.server.fault_injection.request_log import RequestLog
 from apiserver.server.upstreams import ServiceAddresses
 from apiserver.testing import kube, kube_async, local
-from apiserver.testing.env_blocks import ClientEnvironment
+from apiserver.testing.client_env.env_blocks import ClientEnvironment
+from apiserver.testing.commands.objects import ObjectCommands
 from apiserver.testing.local_backend import LocalBackend
 from apiserver.testing.local_backend.cluster_time import ClusterTime
 from apiserver.testing.local_backend.planes import Planes
 from apiserver.testing.local_backend.reports import Reports
 from apiserver.testing.local_backend.snapshots import ClusterSnapshots
-from apiserver.testing.objects import ObjectCommands
 from apiserver.testing.operator import runner, supervisor
 from apiserver.testing.operator.runner import OperatorRunner
 from apiserver.testing.pod_streams import commands, port_forward

@@ -65,7 +65,7 @@ def test_a_cluster_loads_its_parts_when_it_starts():
 )
 def test_clients_do_not_load_the_rules_of_kinds(client: str):
     found = list_modules(f"import apiserver.{client}, sys; print(*sys.modules)")
-    assert "apiserver.objects.placement" in found
+    assert "apiserver.objects.semantics" in found
     assert not {name for name in found if name.startswith("apiserver.objects.kinds.")}
 
 
@@ -89,10 +89,10 @@ def test_a_cluster_does_not_load_rarely_needed_modules():
 
 APPLY_A_CONFIG_MAP = """
 import sys
-import apiserver.testing.fixture
+import apiserver.testing.fixtures.clusters
 from apiserver import LocalCluster
 
-with LocalCluster(time="manual", seed=apiserver.testing.fixture.SEED) as kube:
+with LocalCluster(time="manual", seed=apiserver.testing.fixtures.clusters.SEED) as kube:
     kube.apply({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "settings"}})
     kube.wait("configmap/settings")
     kube.reset()

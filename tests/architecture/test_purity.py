@@ -22,7 +22,7 @@ PURE = {
     "kvcluster/watch": {"sortedcontainers"},
     "kvcluster/apply": {"google"},
     "kvcluster/member": {"google"},
-    "apiserver/objects/placement": set(),
+    "apiserver/objects/semantics": set(),
     "apiserver/scheduler/dra/devices": set(),
 }
 """The pure packages, and the third-party packages that each may import."""

@@ -14,7 +14,7 @@ MESSAGES = [message for heading in HEADINGS for message in re.findall(r'"(.+?)"'
 SOURCES = {
     "kvcluster needs Python 3.15 or newer": "Makefile",
     "If orjson could not be installed": "Makefile",
-    "kube.env() blocked a connection": "apiserver/testing/connection_guard.py",
+    "kube.env() blocked a connection": "apiserver/testing/client_env/connection_guard.py",
     "the object has been modified": "apiserver/errors.py",
     "its CustomResourceDefinition is not installed": "apiserver/diagnosis/unserved_kinds.py",
     "the server has no resource": "apiserver/client/discovery.py",

@@ -29,7 +29,7 @@ from apiserver.features import RELEASES
 from apiserver.nodes.simulated.annotations import SIMULATE
 from apiserver.nodes.simulated.containers.node_images import add_loaded_images
 from apiserver.objects import api
-from apiserver.objects.placement.volumes import IS_PROVISIONED_LOCALLY
+from apiserver.objects.semantics.volumes import IS_PROVISIONED_LOCALLY
 
 STORAGE = "local-path-storage"
 DEPLOYMENTS, DAEMON_SETS = "apps/v1/deployments", "apps/v1/daemonsets"

@@ -34,7 +34,7 @@ from apiserver.diagnosis.kinds import (
 from apiserver.errors import StatusError
 from apiserver.features import using_client_features
 from apiserver.objects import api, kinds
-from apiserver.objects.placement.ordinals import first_ordinal, ordinal_of, replicas_of
+from apiserver.objects.semantics.ordinals import first_ordinal, ordinal_of, replicas_of
 from kvcluster.cli.running import UsageError
 
 API_VERSIONS = {

@@ -22,9 +22,9 @@ from apiserver.errors import ignoring
 from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.meta import format_time, parse_time
-from apiserver.objects.placement.devices import rule_selects, taint_rule_resource, taint_rule_version
-from apiserver.objects.placement.nodes import toleration_matches
-from apiserver.objects.placement.resource_claims import claim_devices, claim_names, is_reserved_for, uses_claims
+from apiserver.objects.semantics.devices import rule_selects, taint_rule_resource, taint_rule_version
+from apiserver.objects.semantics.nodes import toleration_matches
+from apiserver.objects.semantics.resource_claims import claim_devices, claim_names, is_reserved_for, uses_claims
 
 STATUS_S = 10.0
 """The minimum interval between status updates of a DeviceTaintRule, in seconds. Upstream: ruleStatusPeriod."""

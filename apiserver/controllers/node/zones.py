@@ -12,7 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 
 from apiserver.objects import api
-from apiserver.objects.placement.nodes import topology_labels
+from apiserver.objects.semantics.nodes import topology_labels
 
 NORMAL_INTERVAL_S, SECONDARY_INTERVAL_S = 10.0, 100.0
 """The inverses of kube-controller-manager's --node-eviction-rate and --secondary-node-eviction-rate."""

@@ -14,7 +14,7 @@ from apiserver.client import Informer, find_condition, is_deleting, key_of
 from apiserver.controllers.controller import ControllerContext, ObjectController, set_finalizer
 from apiserver.objects import api
 from apiserver.objects.meta import format_time, parse_time
-from apiserver.objects.placement.services import (
+from apiserver.objects.semantics.services import (
     IP_ALLOCATOR,
     IP_MANAGED_BY,
     SERVICE_CIDR_FINALIZER,

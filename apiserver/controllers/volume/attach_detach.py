@@ -20,7 +20,7 @@ from apiserver.controllers.workload.pods import node_name_of
 from apiserver.errors import ignoring
 from apiserver.features import is_enabled
 from apiserver.objects import api
-from apiserver.objects.placement.volumes import claims_of, describe_multi_attach, is_for_one_node
+from apiserver.objects.semantics.volumes import claims_of, describe_multi_attach, is_for_one_node
 
 MANAGED = "volumes.kubernetes.io/controller-managed-attach-detach"
 _USERS_INDEX = "claim that a pod needs on its node"

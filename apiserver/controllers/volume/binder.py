@@ -6,7 +6,7 @@
     a bound PVC whose PV is gone: Lost                    a PV whose PVC is gone: Released, and then reclaimed
 
 A PVC and its PV reference each other. The PV is written first, so that two PVCs never get the same one.
-The matching rules are in apiserver/objects/placement/volumes.py. Upstream resyncs all objects every 15 s; here each
+The matching rules are in apiserver/objects/semantics/volumes.py. Upstream resyncs all objects every 15 s; here each
 change enqueues the objects that it concerns. With realistic delays, a pending PVC waits for the time of that resync.
 
 Upstream: pkg/controller/volume/persistentvolume.
@@ -35,7 +35,7 @@ from apiserver.controllers.volume.protection import index_by_claim, pods_with_cl
 from apiserver.controllers.workload.pods import node_name_of
 from apiserver.objects import api
 from apiserver.objects.meta import canonical_quantity
-from apiserver.objects.placement.volumes import (
+from apiserver.objects.semantics.volumes import (
     BETA_CLASS,
     BIND_COMPLETED,
     BOUND_BY_CONTROLLER,

@@ -13,7 +13,7 @@ from apiserver.controllers.volume.protection import index_by_claim, pods_with_cl
 from apiserver.controllers.workload.ownership import controller_reference
 from apiserver.errors import already_exists
 from apiserver.objects import api
-from apiserver.objects.placement.volumes import pvc_name_of
+from apiserver.objects.semantics.volumes import pvc_name_of
 
 
 class EphemeralVolumeController(Controller):

@@ -13,7 +13,7 @@ from apiserver.controllers.volume.plugins import CSI_DRIVERS, MIGRATED_SOURCES
 from apiserver.errors import ignoring
 from apiserver.objects import api
 from apiserver.objects.meta import parse_quantity
-from apiserver.objects.placement.volumes import is_prebound_to, requested_size
+from apiserver.objects.semantics.volumes import is_prebound_to, requested_size
 
 RESIZER = "volume.kubernetes.io/storage-resizer"
 

@@ -11,7 +11,7 @@ import re
 
 from apiserver.client import Object
 from apiserver.objects import api
-from apiserver.objects.placement.volumes import PROVISIONED_BY
+from apiserver.objects.semantics.volumes import PROVISIONED_BY
 
 MIGRATED_TO = "pv.kubernetes.io/migrated-to"
 IN_TREE = "kubernetes.io/"

@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from apiserver.client import Object
 from apiserver.explore.differences import ObjectName
-from apiserver.objects.placement.references import find_references
+from apiserver.objects.semantics.references import find_references
 
 
 class PodInput(NamedTuple):

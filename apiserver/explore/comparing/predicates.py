@@ -14,7 +14,7 @@ from apiserver.explore import kopf
 from apiserver.explore.differences import POD, VOLUMES, Difference, DifferenceContent, ObjectName
 from apiserver.explore.paths import ANNOTATIONS, LABELS, STATUS, UNNAMED_ITEM, Path, Role, fields, is_within
 from apiserver.objects.kinds.index import KINDS
-from apiserver.objects.placement.nodes import TOPOLOGY_LABELS
+from apiserver.objects.semantics.nodes import TOPOLOGY_LABELS
 
 # ---- fields that are never compared ----
 

@@ -1,6 +1,6 @@
 """The cluster's DNS server, for real nodes and for the processes of simulated pods.
 
-names    turns the records of objects/placement/dns_records.py into DNS messages
+names    turns the records of objects/semantics/dns_records.py into DNS messages
 server   serves them over UDP and TCP, and forwards other queries
 
 Upstream: CoreDNS.

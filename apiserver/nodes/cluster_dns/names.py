@@ -16,9 +16,9 @@ import dns.reversename
 import dns.rrset
 
 from apiserver.nodes.network_view import NetworkView
-from apiserver.objects.placement.dns_records import Records, list_named_endpoints, list_records, name_service
-from apiserver.objects.placement.routing import list_cluster_addresses, list_services_at
-from apiserver.objects.placement.services import is_headless, service_key_of
+from apiserver.objects.semantics.dns_records import Records, list_named_endpoints, list_records, name_service
+from apiserver.objects.semantics.routing import list_cluster_addresses, list_services_at
+from apiserver.objects.semantics.services import is_headless, service_key_of
 
 TTL_S = 5
 """The TTL of all records, as in CoreDNS. It is short, because endpoints change often."""

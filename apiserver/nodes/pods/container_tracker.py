@@ -17,7 +17,7 @@ from apiserver.nodes.pods.probing import PROBE_FIELDS, PROBE_KINDS, ProbeState
 from apiserver.nodes.reports.restarts import RESTARTING_ALL, RESTARTING_ALL_CODE, RESTARTING_ALL_MESSAGE, BackOff
 from apiserver.nodes.runtime import Container, full_name
 from apiserver.objects import api
-from apiserver.objects.placement.restarts import RESTART_ALL, find_rule, should_restart
+from apiserver.objects.semantics.restarts import RESTART_ALL, find_rule, should_restart
 
 ReadTime = Callable[[str], float]
 """Converts a timestamp in a pod's status to the time that the state machine gets as `now_s`."""

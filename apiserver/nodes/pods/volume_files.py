@@ -23,7 +23,7 @@ from apiserver.nodes.reports.pod_conditions import format_os_error
 from apiserver.nodes.runtime import RuntimeFailure
 from apiserver.objects import api
 from apiserver.objects.meta.selectors import label_selector_of
-from apiserver.objects.placement.volumes import is_prebound_to, pvc_name_of
+from apiserver.objects.semantics.volumes import is_prebound_to, pvc_name_of
 
 FILE_KINDS: Final = ("configMap", "secret", "downwardAPI", "projected")
 DEFAULT_MODE = 0o644

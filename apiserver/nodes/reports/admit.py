@@ -10,11 +10,11 @@ from typing import NamedTuple
 
 from apiserver.features import current_features
 from apiserver.objects import api
-from apiserver.objects.placement.nodes import node_matches, tolerates
-from apiserver.objects.placement.port_conflicts import have_conflict, host_ports
-from apiserver.objects.placement.resizing import DEFERRED, INFEASIBLE
-from apiserver.objects.placement.resources import POD_RESOURCES, is_native, parse_resource_list, pod_requests
-from apiserver.objects.placement.sysctls import is_safe_sysctl
+from apiserver.objects.semantics.nodes import node_matches, tolerates
+from apiserver.objects.semantics.port_conflicts import have_conflict, host_ports
+from apiserver.objects.semantics.resizing import DEFERRED, INFEASIBLE
+from apiserver.objects.semantics.resources import POD_RESOURCES, is_native, parse_resource_list, pod_requests
+from apiserver.objects.semantics.sysctls import is_safe_sysctl
 
 OS_LABEL = "kubernetes.io/os"
 FIRST_RESOURCES = ("pods", "cpu", "memory", "ephemeral-storage")

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 
 from apiserver.errors import ignoring
 from apiserver.objects import api
-from apiserver.objects.placement.resource_claims import (
+from apiserver.objects.semantics.resource_claims import (
     PodClaim,
     extended_resource_claim,
     is_owned_by_pod,

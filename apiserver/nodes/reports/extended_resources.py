@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from apiserver.objects import api
-from apiserver.objects.placement.resources import is_extended_resource
+from apiserver.objects.semantics.resources import is_extended_resource
 
 AllocatableChanges = Mapping[str, str | None]
 """The quantities that a node has yet to write to `allocatable`, by resource name. None removes a resource."""

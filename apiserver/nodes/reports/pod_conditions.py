@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 
 from apiserver.objects import api
 from apiserver.objects.meta import Object, is_condition_true
-from apiserver.objects.placement.resizing import RESIZE_PENDING
+from apiserver.objects.semantics.resizing import RESIZE_PENDING
 
 RESIZE_IN_PROGRESS = "PodResizeInProgress"
 RESIZE_CONDITIONS = (RESIZE_PENDING, RESIZE_IN_PROGRESS)

@@ -16,9 +16,9 @@ from apiserver.nodes.reports.admit import ResizeRejection
 from apiserver.nodes.reports.pod_conditions import RESIZE_IN_PROGRESS, ConditionStatus
 from apiserver.objects import api
 from apiserver.objects.meta import AnyObject, Object, encode, format_quantity, parse_quantity, quantity_format
-from apiserver.objects.placement.quotas import add_usage
-from apiserver.objects.placement.resizing import RESIZE_PENDING, allocated_spec
-from apiserver.objects.placement.resources import pod_quantities, pod_requests, qos_class, resource_list_of
+from apiserver.objects.semantics.quotas import add_usage
+from apiserver.objects.semantics.resizing import RESIZE_PENDING, allocated_spec
+from apiserver.objects.semantics.resources import pod_quantities, pod_requests, qos_class, resource_list_of
 
 
 class ResizeEvent(NamedTuple):

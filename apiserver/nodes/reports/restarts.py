@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from apiserver.nodes.reports.pod_conditions import ConditionStatus
 from apiserver.objects import api
-from apiserver.objects.placement.restarts import can_restart_all
+from apiserver.objects.semantics.restarts import can_restart_all
 
 FIRST_S = 10.0
 LAST_S = 300.0

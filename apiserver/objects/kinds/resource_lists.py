@@ -18,7 +18,7 @@ from apiserver.objects.meta import (
     parse_quantity,
     quantity_format,
 )
-from apiserver.objects.placement.resources import HUGE_PAGES, is_native
+from apiserver.objects.semantics.resources import HUGE_PAGES, is_native
 
 CONTAINER_RESOURCES = ("cpu", "memory", "ephemeral-storage")
 _COUNTED = (

@@ -22,7 +22,7 @@ from typing import Any, NamedTuple
 from apiserver.client import Client
 from apiserver.nodes.reports.device_claims import ClaimRejectedError, read_claims
 from apiserver.objects import api
-from apiserver.objects.placement.resource_claims import claim_devices, extended_resource_claim, pod_claims
+from apiserver.objects.semantics.resource_claims import claim_devices, extended_resource_claim, pod_claims
 from apiserver.real_nodes.devices.drivers import DraDriver, Drivers
 from apiserver.real_nodes.devices.sockets import DriverError
 from apiserver.sandbox.safe_open import read_beneath

@@ -22,7 +22,7 @@ from pathlib import Path
 from apiserver.client import TimerClock
 from apiserver.objects import api
 from apiserver.objects.meta import check_qualified_name, int_value
-from apiserver.objects.placement.resources import is_native
+from apiserver.objects.semantics.resources import is_native
 from apiserver.real_nodes.devices.sockets import DriverError, DriverSocket, PluginRequest, open_socket_dir, serve
 from apiserver.sandbox.safe_open import read_beneath
 from kvcluster import pb

@@ -39,8 +39,8 @@ from apiserver.nodes.reports.resizing import resize_rank
 from apiserver.nodes.runtime import Runtime, RuntimeFailure
 from apiserver.objects import api
 from apiserver.objects.meta import format_time
-from apiserver.objects.placement.resizing import allocated_spec
-from apiserver.objects.placement.resources import is_extended_resource
+from apiserver.objects.semantics.resizing import allocated_spec
+from apiserver.objects.semantics.resources import is_extended_resource
 from apiserver.protocols.kubelet_socket import ConnectionServer, KubeletSocket, socket_annotations
 from apiserver.real_nodes.devices import DeviceManager
 from apiserver.real_nodes.kubelet.configs import find_unsupported

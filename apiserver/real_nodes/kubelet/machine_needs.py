@@ -11,7 +11,7 @@ from pathlib import PurePosixPath
 
 from apiserver.nodes.reports.assumptions import Assumption, Outcome, build_assumption
 from apiserver.objects import api
-from apiserver.objects.placement.port_conflicts import have_conflict, host_ports
+from apiserver.objects.semantics.port_conflicts import have_conflict, host_ports
 
 MACHINE_PATHS = tuple(map(PurePosixPath, ("/proc", "/sys", "/var/log/pods", "/var/log/containers")))
 """The directories that the kernel and the kubelet fill on a machine."""

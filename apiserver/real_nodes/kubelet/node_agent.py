@@ -15,7 +15,7 @@ from apiserver.nodes.reports.extended_resources import AllocatableChanges, find_
 from apiserver.nodes.reports.node_conditions import build_node_conditions, kubelet_version
 from apiserver.nodes.runtime import Runtime, RuntimeFailure
 from apiserver.objects import api
-from apiserver.objects.placement.node_features import declared_features_status
+from apiserver.objects.semantics.node_features import declared_features_status
 from apiserver.real_nodes.kubelet.host_facts import read_node_info
 from kvcluster.support.process.architecture import architecture
 

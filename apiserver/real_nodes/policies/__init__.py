@@ -4,7 +4,7 @@ table          builds the nftables table, and the commands that change it
 entrances      judges the connections that this process relays, such as those of a load balancer
 policy_filter  keeps the table in sync, and holds back containers until it has their pod
 
-objects/placement/network_policies.py reads the policies. The closest counterpart elsewhere is kube-network-policies.
+objects/semantics/network_policies.py reads the policies. The closest counterpart elsewhere is kube-network-policies.
 """
 
 from apiserver.real_nodes.policies.entrances import Entrances

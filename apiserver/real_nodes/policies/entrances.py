@@ -9,7 +9,7 @@ from ipaddress import IPv4Address, ip_address
 from random import Random
 
 from apiserver.client import key_of
-from apiserver.objects.placement.routing import (
+from apiserver.objects.semantics.routing import (
     Routing,
     Source,
     View,

@@ -8,7 +8,7 @@ gateways        connects pods to endpoints outside the pod network, such as the 
 node_ports      exposes NodePorts on localhost
 service_proxy   runs all of these and keeps them in sync
 
-objects/placement/routing.py finds the endpoints of each Service port, and nodes/cluster_dns serves DNS.
+objects/semantics/routing.py finds the endpoints of each Service port, and nodes/cluster_dns serves DNS.
 
 Upstream: pkg/proxy and CoreDNS.
 """

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from apiserver.client import Client
 from apiserver.errors import ignoring
-from apiserver.objects.placement.routing import Endpoint
-from apiserver.objects.placement.services import SERVICE_NAME
+from apiserver.objects.semantics.routing import Endpoint
+from apiserver.objects.semantics.services import SERVICE_NAME
 from apiserver.real_nodes.runtimes.host import read_resolver
 
 SLICES = "discovery.k8s.io/v1/endpointslices"

@@ -10,8 +10,8 @@ from functools import partial
 from ipaddress import IPv4Address
 from typing import NamedTuple
 
-from apiserver.objects.placement.network_policies import API_SERVER_KEY
-from apiserver.objects.placement.routing import Endpoint, ServicePort
+from apiserver.objects.semantics.network_policies import API_SERVER_KEY
+from apiserver.objects.semantics.routing import Endpoint, ServicePort
 from apiserver.protocols.forwarding import connect_local_datagrams, forward, open_port
 from apiserver.real_nodes.runtimes.node_network import NodeNamespace, connect_outside
 

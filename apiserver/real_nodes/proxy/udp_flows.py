@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from apiserver.objects.placement.routing import Endpoint, ServicePort
+from apiserver.objects.semantics.routing import Endpoint, ServicePort
 from apiserver.real_nodes.runtimes.node_network import UdpFlow
 
 _ANY_NODE = ""

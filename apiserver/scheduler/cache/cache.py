@@ -20,7 +20,7 @@ from collections import Counter
 from typing import NamedTuple
 
 from apiserver.objects import api
-from apiserver.objects.placement.nodes import topology_labels
+from apiserver.objects.semantics.nodes import topology_labels
 from apiserver.scheduler.cache.node_index import NodeIndex
 from apiserver.scheduler.cache.node_info import NodeInfo, is_same_for_plugins
 from apiserver.scheduler.cache.node_sets import NodeSet

@@ -6,7 +6,7 @@ from collections.abc import Hashable, Mapping, Sequence
 from itertools import zip_longest
 from typing import Any
 
-from apiserver.objects.placement.nodes import topology_labels
+from apiserver.objects.semantics.nodes import topology_labels
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.node_sets import NodeSet, add_nodes, partition_by_score, remove_nodes, slots_of
 from apiserver.scheduler.cache.node_usage import NodeUsage, usage_of

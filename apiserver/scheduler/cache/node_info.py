@@ -11,7 +11,7 @@ from typing import Any
 
 from apiserver.objects import api
 from apiserver.objects.meta import Object
-from apiserver.objects.placement.resources import Resources, parse_resource_list
+from apiserver.objects.semantics.resources import Resources, parse_resource_list
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 
 

@@ -11,10 +11,10 @@ from typing import NamedTuple
 from apiserver.client import controller_of, is_deleting, is_finished
 from apiserver.objects import api
 from apiserver.objects.meta import Object, label_selector_of
-from apiserver.objects.placement.port_conflicts import host_ports
-from apiserver.objects.placement.resizing import reserved_requests
-from apiserver.objects.placement.resources import Resources, resource_list_of
-from apiserver.objects.placement.volumes import pvc_name_of
+from apiserver.objects.semantics.port_conflicts import host_ports
+from apiserver.objects.semantics.resizing import reserved_requests
+from apiserver.objects.semantics.resources import Resources, resource_list_of
+from apiserver.objects.semantics.volumes import pvc_name_of
 from apiserver.scheduler.cache.affinity_terms import AffinityTerm, affinity_terms
 
 

@@ -28,7 +28,7 @@ from typing import Any, Literal, cast
 from apiserver.errors import Causes
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects.meta import check_qualified_name, child, duplicate, invalid, missing
-from apiserver.objects.placement.resources import is_native
+from apiserver.objects.semantics.resources import is_native
 from apiserver.scheduler.config import decoded
 from apiserver.scheduler.config.config import ProfileConfig, SchedulerConfig
 from apiserver.scheduler.config.config_types import API_VERSION, decode_strictly, parse_duration_s, raise_field_errors

@@ -17,7 +17,7 @@ from collections.abc import Callable, Collection, Hashable, Iterable, Iterator
 from typing import NamedTuple
 
 from apiserver.objects import api
-from apiserver.objects.placement.nodes import affinity_node_names
+from apiserver.objects.semantics.nodes import affinity_node_names
 from apiserver.scheduler.cache.affinity_terms import PREFERRED, REQUIRED
 from apiserver.scheduler.cache.cache import Cache
 from apiserver.scheduler.cache.node_info import NodeInfo

@@ -11,7 +11,7 @@ from apiserver.client import Client, key_of
 from apiserver.errors import StatusError
 from apiserver.objects import api
 from apiserver.objects.meta import format_time
-from apiserver.objects.placement.resource_claims import CLAIM_PROTECTION, claim_devices, is_reserved_for, reservation
+from apiserver.objects.semantics.resource_claims import CLAIM_PROTECTION, claim_devices, is_reserved_for, reservation
 from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.dra.device_claims import allocation_of
 from kvcluster.support.timing.clock import Clock

@@ -18,9 +18,9 @@ from typing import TYPE_CHECKING
 from apiserver.client import Informer, InformerFactory, key_of
 from apiserver.features import is_enabled
 from apiserver.objects import api
-from apiserver.objects.placement.devices import taint_rule_resource
-from apiserver.objects.placement.resource_claims import EXTENDED_RESOURCE_CLAIM
-from apiserver.objects.placement.resources import CLASS_RESOURCES
+from apiserver.objects.semantics.devices import taint_rule_resource
+from apiserver.objects.semantics.resource_claims import EXTENDED_RESOURCE_CLAIM
+from apiserver.objects.semantics.resources import CLASS_RESOURCES
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo
 

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from apiserver.objects import api
 from apiserver.objects.meta import int_value
-from apiserver.objects.placement.resource_claims import EXTENDED_RESOURCE_CLAIM
+from apiserver.objects.semantics.resource_claims import EXTENDED_RESOURCE_CLAIM
 from apiserver.scheduler.cache.pod_info import PodInfo
 
 

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Hashable
 
 from apiserver.objects import api
-from apiserver.objects.placement.node_features import missing_features, required_features
-from apiserver.objects.placement.nodes import HARD_EFFECTS, tolerates
-from apiserver.objects.placement.port_conflicts import have_conflict
+from apiserver.objects.semantics.node_features import missing_features, required_features
+from apiserver.objects.semantics.nodes import HARD_EFFECTS, tolerates
+from apiserver.objects.semantics.port_conflicts import have_conflict
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import (

@@ -1,7 +1,7 @@
 """NodeAffinity: spec.nodeSelector and required node affinity filter nodes, preferred node affinity scores them.
 
 The argument `added_affinity` is a nodeAffinity for all pods of the profile, in addition to their own.
-apiserver/objects/placement/nodes.py matches nodes and terms.
+apiserver/objects/semantics/nodes.py matches nodes and terms.
 
 Upstream: pkg/scheduler/framework/plugins/nodeaffinity.
 """
@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Collection, Hashable
 
 from apiserver.objects import api
-from apiserver.objects.placement.nodes import affinity_node_names, node_matches, term_matches
+from apiserver.objects.semantics.nodes import affinity_node_names, node_matches, term_matches
 from apiserver.scheduler.cache.affinity_terms import PREFERRED, REQUIRED
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo

@@ -14,7 +14,7 @@ from __future__ import annotations
 from collections.abc import Callable, Hashable
 from itertools import pairwise
 
-from apiserver.objects.placement.resources import Resources, is_native, pod_requests
+from apiserver.objects.semantics.resources import Resources, is_native, pod_requests
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import NON_ZERO_REQUESTS, PodInfo
 from apiserver.scheduler.config import decoded

@@ -24,7 +24,7 @@ from apiserver.client.selection import SelectorIndex
 from apiserver.objects import api
 from apiserver.objects.meta import LabelSelector, label_selector_of
 from apiserver.objects.meta.selectors import EVERYTHING, NOTHING, Requirement
-from apiserver.objects.placement.nodes import HARD_EFFECTS, node_matches, tolerates
+from apiserver.objects.semantics.nodes import HARD_EFFECTS, node_matches, tolerates
 from apiserver.scheduler.cache.affinity_terms import REQUIRED
 from apiserver.scheduler.cache.cache import Cache
 from apiserver.scheduler.cache.node_info import NodeInfo

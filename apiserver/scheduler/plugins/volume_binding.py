@@ -7,7 +7,7 @@
     pre_bind    sets the PV's claimRef, or the PVC's selected node for the provisioner; then waits until all PVCs are
                 bound
 
-apiserver/objects/placement/volumes.py matches PVCs and PVs. The PV controller binds them: either
+apiserver/objects/semantics/volumes.py matches PVCs and PVs. The PV controller binds them: either
 apiserver/controllers/volume/binder.py or a real kube-controller-manager.
 
 The order and wording of the reasons are kube-scheduler's.
@@ -25,7 +25,7 @@ from apiserver.client import Client, Object
 from apiserver.errors import StatusError
 from apiserver.objects import api
 from apiserver.objects.meta import LabelSelector
-from apiserver.objects.placement.volumes import (
+from apiserver.objects.semantics.volumes import (
     BOUND_BY_CONTROLLER,
     NO_PROVISIONER,
     SELECTED_NODE,

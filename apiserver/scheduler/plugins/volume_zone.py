@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Hashable
 
-from apiserver.objects.placement.volumes import is_bound_claim
+from apiserver.objects.semantics.volumes import is_bound_claim
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, unresolvable

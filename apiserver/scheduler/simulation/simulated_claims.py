@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, cast
 
 from apiserver.objects import api
 from apiserver.objects.meta import Object
-from apiserver.objects.placement.resource_claims import claim_names, pod_claims, reservation
+from apiserver.objects.semantics.resource_claims import claim_names, pod_claims, reservation
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.dra.device_claims import allocation_of

@@ -23,8 +23,8 @@ from apiserver.client import resource_name
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
 from apiserver.objects import api
 from apiserver.objects.meta import Object, format_time
-from apiserver.objects.placement.resources import default_requests, resource_list_of
-from apiserver.objects.placement.volumes import pvc_name_of
+from apiserver.objects.semantics.resources import default_requests, resource_list_of
+from apiserver.objects.semantics.volumes import pvc_name_of
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
 from apiserver.scheduler.config.config import SchedulerConfig

@@ -18,7 +18,7 @@ from collections.abc import Sequence
 from apiserver.errors import Cause, StatusError, invalid
 from apiserver.objects import api
 from apiserver.objects.meta import forbidden
-from apiserver.objects.placement.resource_claims import claim_devices
+from apiserver.objects.semantics.resource_claims import claim_devices
 from apiserver.server.admission.chain import CREATE, UPDATE, Attributes, Plugin, PluginStep
 from apiserver.server.auth import AuthorizationRequest, Decide, find_service_account, is_superuser, rejection
 

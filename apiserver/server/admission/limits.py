@@ -12,7 +12,7 @@ from typing import Literal
 
 from apiserver.objects import api
 from apiserver.objects.meta import DefaultsBudget, canonical_quantity, encode, parse_quantity
-from apiserver.objects.placement.resources import pod_quantities
+from apiserver.objects.semantics.resources import pod_quantities
 from apiserver.server.admission.chain import CREATE, LIMIT_RANGES, UPDATE, Attributes, Plugin, PluginStep, reject
 
 ANNOTATION = "kubernetes.io/limit-ranger"

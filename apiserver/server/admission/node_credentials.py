@@ -16,8 +16,8 @@ from functools import partial
 
 from apiserver.errors import StatusError
 from apiserver.objects import api
-from apiserver.objects.placement.references import MIRROR
-from apiserver.objects.placement.volumes import pvc_name_of
+from apiserver.objects.semantics.references import MIRROR
+from apiserver.objects.semantics.volumes import pvc_name_of
 from apiserver.server.admission.certificates import GROUP, REQUESTS, parse_signing_request, signer_of
 from apiserver.server.admission.chain import (
     CREATE,

@@ -13,7 +13,7 @@ from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 
 from apiserver.errors import not_found
 from apiserver.objects import api
-from apiserver.objects.placement.references import MIRROR, objects_of_pod
+from apiserver.objects.semantics.references import MIRROR, objects_of_pod
 from apiserver.server.admission.chain import (
     CREATE,
     DELETE,

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from apiserver.objects import api
 from apiserver.objects.meta import is_condition_true
-from apiserver.objects.placement.nodes import is_external_node
+from apiserver.objects.semantics.nodes import is_external_node
 from apiserver.server.admission.chain import CREATE, Attributes, Plugin, PluginStep
 
 TAINT: api.Taint = {"key": "node.kubernetes.io/not-ready", "effect": "NoSchedule"}

@@ -10,8 +10,8 @@ from __future__ import annotations
 
 from apiserver.errors import Cause
 from apiserver.objects import api
-from apiserver.objects.placement.node_features import features_to_resize, missing_features
-from apiserver.objects.placement.resources import POD_RESOURCES, parse_resource_list, pod_requests
+from apiserver.objects.semantics.node_features import features_to_resize, missing_features
+from apiserver.objects.semantics.resources import POD_RESOURCES, parse_resource_list, pod_requests
 from apiserver.server.admission.chain import NODES, UPDATE, Attributes, Plugin, PluginStep, reject
 
 _OS = "kubernetes.io/os"

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from apiserver.objects import api
 from apiserver.objects.meta import Object, format_quantity, parse_quantity, quantity_format
-from apiserver.objects.placement.quotas import (
+from apiserver.objects.semantics.quotas import (
     QUOTAS_IGNORE,
     RESOURCE_CLAIMS,
     DeviceObjects,

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from apiserver.objects import api
 from apiserver.objects.meta import parse_quantity
-from apiserver.objects.placement.volumes import storage_class_of
+from apiserver.objects.semantics.volumes import storage_class_of
 from apiserver.server.admission.chain import CREATE, STORAGE_CLASSES, UPDATE, Attributes, Plugin, PluginStep, reject
 
 FINALIZERS = {

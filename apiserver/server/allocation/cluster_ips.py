@@ -26,7 +26,7 @@ from apiserver.objects.meta import (
     parse_legacy_ip,
     parse_time,
 )
-from apiserver.objects.placement.services import (
+from apiserver.objects.semantics.services import (
     IP_ALLOCATOR,
     IP_MANAGED_BY,
     Network,

@@ -10,7 +10,7 @@ from collections.abc import Sequence
 from apiserver.errors import Cause, Causes
 from apiserver.objects.kinds.core.service import FAMILIES, validate_addresses
 from apiserver.objects.meta import Object, invalid, parse_legacy_ip
-from apiserver.objects.placement.services import HEADLESS
+from apiserver.objects.semantics.services import HEADLESS
 
 _SINGLE, _PREFER_DUAL, _REQUIRE_DUAL = "SingleStack", "PreferDualStack", "RequireDualStack"
 _POLICY = "spec.ipFamilyPolicy"

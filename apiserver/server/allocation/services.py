@@ -25,7 +25,7 @@ from apiserver.objects.kinds.core.service_update import EXTERNAL_NAME, node_port
 from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, deep_copy, parse_legacy_ip
 from apiserver.objects.meta import invalid as invalid_value
-from apiserver.objects.placement.services import HEADLESS, Network, is_headless
+from apiserver.objects.semantics.services import HEADLESS, Network, is_headless
 from apiserver.server.admission import DeleteOptions
 from apiserver.server.allocation.cluster_ips import (
     GROUP,

@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 from apiserver.config import ApiServerConfig
 from apiserver.objects.meta import Object, merge_patch
-from apiserver.objects.placement.services import SERVICE_CIDR_FINALIZER
+from apiserver.objects.semantics.services import SERVICE_CIDR_FINALIZER
 from apiserver.server import auth  # loads the modules for RBAC on first use
 
 NAMESPACES = ("default", "kube-system", "kube-public", "kube-node-lease")

@@ -15,7 +15,7 @@ from collections.abc import Iterator
 from functools import partial
 from weakref import WeakKeyDictionary
 
-from apiserver.objects.placement.references import ObjectKey
+from apiserver.objects.semantics.references import ObjectKey
 from apiserver.server import auth  # loads the Node authorizer on first use
 from apiserver.server.http import field_indexer
 from apiserver.server.registry import Registry

@@ -17,8 +17,8 @@ from urllib.parse import urlsplit
 from apiserver.errors import not_found, service_unavailable
 from apiserver.objects import api
 from apiserver.objects.meta import Object, check_dns1123_label
-from apiserver.objects.placement.routing import list_candidates
-from apiserver.objects.placement.services import SERVICE_NAME
+from apiserver.objects.semantics.routing import list_candidates
+from apiserver.objects.semantics.services import SERVICE_NAME
 
 
 class ServiceLister(Protocol):

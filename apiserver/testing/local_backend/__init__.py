@@ -8,6 +8,8 @@ cluster_time     ClusterTime: the clock, and the waits until the cluster is idle
 initial_objects  InitialObjects: the objects of the arguments `install` and `apply`
 commands         PlaneCommands: the kubectl-like commands for each control plane
 operators        Operators: the operators that run against the cluster
+log_followers    lets `write_log` wait until its lines have left the API server
+real_node        the handle of a real node
 pod_selection    rejects a selector of `kube.pods` that names an object
 reports          Reports: what the cluster has recorded for warnings and failure reports
 snapshots        ClusterSnapshots: snapshots, the baseline, and the restore

@@ -9,9 +9,9 @@ from apiserver.client import TimerClock
 from apiserver.cluster.control_plane import ControlPlane
 from apiserver.server.auth.user import ANONYMOUS
 from apiserver.server.http import Request, is_builtin_component
+from apiserver.testing.client_env.renewed_tokens import RenewedTokens, write_renewed_kubeconfig
+from apiserver.testing.client_env.service_accounts import AccountUse
 from apiserver.testing.local_backend.planes import Planes
-from apiserver.testing.renewed_tokens import RenewedTokens, write_renewed_kubeconfig
-from apiserver.testing.service_accounts import AccountUse
 from kvcluster.harness.faults.ledger import Ledger
 
 

@@ -10,9 +10,9 @@ import orjson
 from apiserver.client import Manifests, Object
 from apiserver.cluster.control_plane import ControlPlane
 from apiserver.config import ApiServerConfig, features_of
-from apiserver.testing.applied import AppliedObjects, load_applied, store_crds
-from apiserver.testing.objects import ObjectCommands
-from apiserver.testing.packages import has_chart, list_custom_kinds, reject_bundles, render_charts
+from apiserver.testing.commands.objects import ObjectCommands
+from apiserver.testing.manifests.applied import AppliedObjects, load_applied, store_crds
+from apiserver.testing.manifests.packages import has_chart, list_custom_kinds, reject_bundles, render_charts
 
 ValidateCrds = Callable[[AppliedObjects, ApiServerConfig], Awaitable[None]]
 """Applies CRDs to a scratch cluster with these settings, and puts the result into `stored_crds`."""

@@ -1,4 +1,4 @@
-"""Applies the rule of testing/label_selectors.py to a fake cluster.
+"""Applies the rule of testing/commands/label_selectors.py to a fake cluster.
 
 `kube.pods` is no coroutine, so it cannot send a request. It reads the server's catalog and the store's memory instead.
 """
@@ -8,7 +8,7 @@ from __future__ import annotations
 from apiserver.client import Discovery, Object, ResourceName, ServedResource
 from apiserver.objects.kinds.catalogs import Catalog
 from apiserver.server.registry import Registry
-from apiserver.testing.label_selectors import build_reference_error, split_if_reference
+from apiserver.testing.commands.label_selectors import build_reference_error, split_if_reference
 from kvcluster import AsyncCluster
 
 

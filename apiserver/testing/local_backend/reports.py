@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 
 from apiserver.nodes.reports.assumptions import Assumptions
 from apiserver.objects import api
-from apiserver.objects.placement.ordinals import ENDLESS_ROLLOUT
-from apiserver.objects.placement.volumes import MISSING_DATA_SOURCE
+from apiserver.objects.semantics.ordinals import ENDLESS_ROLLOUT
+from apiserver.objects.semantics.volumes import MISSING_DATA_SOURCE
 from apiserver.testing.local_backend.planes import Planes
 
 if TYPE_CHECKING:

@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING
 from apiserver.cluster.control_plane import ControlPlane
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.cluster.store import ClusterStore
+from apiserver.testing.client_env.renewed_tokens import RenewedTokens
 from apiserver.testing.local_backend.endpoint import LocalEndpoint
 from apiserver.testing.local_backend.operators import Operators
 from apiserver.testing.local_backend.planes import Planes
 from apiserver.testing.local_backend.reports import Reports
-from apiserver.testing.renewed_tokens import RenewedTokens
 from kvcluster.harness.faults.ledger import Ledger
 from kvcluster.support.concurrency.lifecycle import Lifecycle, finish, run_stop_steps
 from kvcluster.virtual_time.virtual_clock import VirtualClock

@@ -15,7 +15,7 @@ from apiserver.client import Object
 from apiserver.errors import StatusError, service_unavailable
 from apiserver.nodes.stand_ins import Dial
 from apiserver.objects import api
-from apiserver.objects.placement.network_policies import find_target_port
+from apiserver.objects.semantics.network_policies import find_target_port
 from apiserver.server.upstreams import Upstream, connect, tls_context
 from kvcluster.support.security import pki
 

@@ -1,6 +1,6 @@
 """Decides what happens to a new connection of a process, and words the cause of a failure. No I/O.
 
-where it goes (objects/placement/routing.py) ─► one endpoint ─► NetworkPolicies ─► its node ─► its process
+where it goes (objects/semantics/routing.py) ─► one endpoint ─► NetworkPolicies ─► its node ─► its process
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from urllib.parse import urlsplit
 
 from apiserver.client import key_of
 from apiserver.objects import api
-from apiserver.objects.placement.network_policies import DNS_PORT, Party, Policies, Route, list_served_ports
-from apiserver.objects.placement.routing import (
+from apiserver.objects.semantics.network_policies import DNS_PORT, Party, Policies, Route, list_served_ports
+from apiserver.objects.semantics.routing import (
     Builtin,
     Endpoint,
     Routing,

@@ -12,7 +12,7 @@ from contextlib import AsyncExitStack
 
 from apiserver.nodes.cluster_dns import ClusterNames, DnsServer
 from apiserver.nodes.network_view import NetworkView
-from apiserver.objects.placement.network_policies import DNS_PORT
+from apiserver.objects.semantics.network_policies import DNS_PORT
 from apiserver.protocols.forwarding import relay, serve_connections
 from apiserver.sandbox.pod_link_init import GATEWAY
 from apiserver.server import Listener

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from apiserver.nodes.pods.hosts import DEFAULT_DOMAIN
-from apiserver.objects.placement.dns_records import list_records
-from apiserver.objects.placement.routing import View, find_service
+from apiserver.objects.semantics.dns_records import list_records
+from apiserver.objects.semantics.routing import View, find_service
 from apiserver.testing.pod_network.links import name_object
 
 _HEADER_BYTES = 12

@@ -17,8 +17,8 @@ from apiserver.client import Informer, InformerFactory, is_finished, key_of
 from apiserver.errors import ORDINARY_ERRORS
 from apiserver.nodes.network_view import NetworkView
 from apiserver.objects import api
-from apiserver.objects.placement.network_policies import API_SERVER_KEY, Policies, list_addresses, list_slice_endpoints
-from apiserver.objects.placement.routing import list_cluster_addresses
+from apiserver.objects.semantics.network_policies import API_SERVER_KEY, Policies, list_addresses, list_slice_endpoints
+from apiserver.objects.semantics.routing import list_cluster_addresses
 from apiserver.sandbox.pod_link import NoLinkError, open_link
 from apiserver.sandbox.pod_link_init import GATEWAY
 from apiserver.testing.pod_network.attempts import Attempts

@@ -14,7 +14,7 @@ from aiohttp import ClientWebSocketResponse, WSMsgType
 
 from apiserver.client import Object
 from apiserver.errors import ORDINARY_ERRORS
-from apiserver.objects.placement.network_policies import MAX_PORT
+from apiserver.objects.semantics.network_policies import MAX_PORT
 from apiserver.protocols.forwarding import open_port, write_and_drain
 from apiserver.protocols.spdy import Received, Reset, SpdyConnection, SpdyError
 from apiserver.testing.backend import Backend

@@ -6,7 +6,7 @@ from typing import cast
 
 from apiserver.client import Object
 from apiserver.objects import api
-from apiserver.objects.placement.network_policies import find_target_port
+from apiserver.objects.semantics.network_policies import find_target_port
 
 
 def find_pod_port(obj: Object, pod: Object, port: int) -> int:

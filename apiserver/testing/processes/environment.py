@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from apiserver.sandbox.home_dir import TOOL_PATHS
-from apiserver.testing.renewed_tokens import RenewedToken, write_renewed_kubeconfig
+from apiserver.testing.client_env.renewed_tokens import RenewedToken, write_renewed_kubeconfig
 from kvcluster.support.files.private_files import write_private_file
 from kvcluster.support.files.user_files import read_file
 

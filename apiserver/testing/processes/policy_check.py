@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, cast
 
 from apiserver.client import Object
 from apiserver.objects import api
-from apiserver.objects.placement.network_policies import API_SERVER_KEY, Policies, Verdict, list_slice_endpoints
-from apiserver.objects.placement.services import service_key_of
+from apiserver.objects.semantics.network_policies import API_SERVER_KEY, Policies, Verdict, list_slice_endpoints
+from apiserver.objects.semantics.services import service_key_of
 
 if TYPE_CHECKING:
     from apiserver.testing.local_backend import LocalBackend

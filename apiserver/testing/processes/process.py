@@ -13,13 +13,13 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from apiserver.sandbox.host_token import ExposedTokenError, build_token_launcher
+from apiserver.testing.client_env.renewed_tokens import RenewedToken
 from apiserver.testing.processes.environment import build_environment, write_kubeconfig
 from apiserver.testing.processes.errors import OperatorStartError
 from apiserver.testing.processes.faster_clock import LEFTOVERS, FasterClock
 from apiserver.testing.processes.output_pipe import OutputPipe, catch_up
 from apiserver.testing.processes.threads import ThreadSampler
 from apiserver.testing.processes.usage import ProcessUsage
-from apiserver.testing.renewed_tokens import RenewedToken
 from kvcluster.support.process import guard
 from kvcluster.support.process.child import Child
 from kvcluster.support.process.inspection import read_usage

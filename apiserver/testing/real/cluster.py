@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NoReturn
 
-from apiserver.testing.env_blocks import ClientEnvironment
+from apiserver.testing.client_env.env_blocks import ClientEnvironment
 from apiserver.testing.kube import KubeCluster
 from apiserver.testing.kube_async import AsyncKubeCluster
 from apiserver.testing.local import LocalCluster

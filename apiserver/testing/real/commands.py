@@ -6,10 +6,10 @@ import builtins
 from collections.abc import Sequence
 
 from apiserver.client import Client, Object
-from apiserver.testing.crd_batches import is_crd, split_into_batches
-from apiserver.testing.objects import ObjectCommands
+from apiserver.testing.commands.objects import ObjectCommands
+from apiserver.testing.commands.served_resources import ServedResources
+from apiserver.testing.manifests.crd_batches import is_crd, split_into_batches
 from apiserver.testing.real.run import Scope
-from apiserver.testing.served_resources import ServedResources
 
 DISCOVERY_ATTEMPTS = 10
 """How often discovery is read before a resource counts as unknown.

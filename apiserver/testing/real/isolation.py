@@ -6,8 +6,8 @@ import copy
 from collections.abc import Iterable
 
 from apiserver.client import Client, Discovery, Object, ResourceName, discover
+from apiserver.testing.commands.served_resources import ignoring_absence
 from apiserver.testing.real.run import RUN_LABEL, Scope
-from apiserver.testing.served_resources import ignoring_absence
 
 ADMISSION_GROUP = "admissionregistration.k8s.io"
 _DEFAULT_CLASS_ANNOTATIONS = (

@@ -10,7 +10,7 @@ from typing import Any
 from apiserver.client import Object, discover, load_manifests, without_server_fields
 from apiserver.testing.kube import KubeCluster
 from apiserver.testing.local_backend import LocalBackend
-from apiserver.testing.packages import has_chart, render_charts
+from apiserver.testing.manifests.packages import has_chart, render_charts
 from apiserver.testing.real.cluster import RealCluster
 from apiserver.testing.real.namespace import RealNamespace, format_skip_reason
 from apiserver.testing.real.run import Run, Scope, Skip

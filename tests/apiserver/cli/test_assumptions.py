@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from apiserver import AssumedOutcomeWarning, LocalCluster
-from apiserver.testing.fixture import _describe
+from apiserver.testing.fixtures.clusters import _describe
 from kvcluster.harness.failures import Failure
 from tests.apiserver.cli.test_kind import Kind, kind  # noqa: F401 - a fixture
 from tests.apiserver.cli.test_run import KUBERNETES, home, wrap  # noqa: F401 - a fixture

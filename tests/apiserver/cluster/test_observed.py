@@ -20,7 +20,7 @@ from apiserver.cluster.observed import states
 from apiserver.cluster.observed.gate import ObserverGate
 from apiserver.cluster.observed.states import AFTER_EVENT_S, AFTER_POLL_S, NO_POD, POLLS, Hold
 from apiserver.testing.access import backend_of, thread_of
-from apiserver.testing.fixture import _describe
+from apiserver.testing.fixtures.clusters import _describe
 from kvcluster.harness.failures import Failure
 from kvcluster.harness.faults.checks import find_checks
 from kvcluster.support.timing.clock import TimeMode

@@ -12,7 +12,7 @@ from apiserver.client import Object
 from apiserver.controllers import LocalVolumeController
 from apiserver.controllers.volume.binder import STORAGE_PROVISIONERS
 from apiserver.objects import api
-from apiserver.objects.placement.volumes import LOCAL_PROVISIONER, SELECTED_NODE
+from apiserver.objects.semantics.volumes import LOCAL_PROVISIONER, SELECTED_NODE
 from tests.helpers import builders
 from tests.helpers.waiting import WAIT_S
 

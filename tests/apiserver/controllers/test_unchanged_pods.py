@@ -18,7 +18,7 @@ from apiserver.controllers.workload.pods import is_available
 from apiserver.controllers.workload.revisions import REVISION_LABEL
 from apiserver.errors import StatusError
 from apiserver.objects.meta import format_time
-from apiserver.objects.placement.quotas import add_usage, is_in_scope, usage_of
+from apiserver.objects.semantics.quotas import add_usage, is_in_scope, usage_of
 from apiserver.server import ApiServer
 from apiserver.server.assembly.in_process import InProcessResponse
 from kvcluster import AsyncCluster

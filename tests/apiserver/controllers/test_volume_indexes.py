@@ -10,7 +10,7 @@ from apiserver.controllers import ControllerManager
 from apiserver.controllers.volume.attach_detach import MANAGED
 from apiserver.controllers.volume.binder import _best_volume
 from apiserver.features import DEFAULT_VERSION, find_features, using_features
-from apiserver.objects.placement.volumes import claims_of, is_prebound_to
+from apiserver.objects.semantics.volumes import claims_of, is_prebound_to
 from tests.helpers import builders
 
 STEPS = 200

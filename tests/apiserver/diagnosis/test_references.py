@@ -8,8 +8,8 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.objects.kinds.builtin import catalog
-from apiserver.objects.placement.references import REFERENCE_FIELDS
-from apiserver.objects.placement.volumes import PROVISIONED_BY
+from apiserver.objects.semantics.references import REFERENCE_FIELDS
+from apiserver.objects.semantics.volumes import PROVISIONED_BY
 
 DATA = Path(__file__).parent / "testdata"
 VOLUME = {

@@ -12,8 +12,8 @@ from apiserver import StatusError
 from apiserver.client import Client, Object
 from apiserver.explore.properties.changes import Change, derive_broken, derive_changes, find_rejection, list_unchanged
 from apiserver.objects.meta import merge_patch
+from apiserver.testing.commands.objects import ObjectCommands
 from apiserver.testing.local_backend import LocalBackend
-from apiserver.testing.objects import ObjectCommands
 from tests.apiserver.differential.choices import Choices
 from tests.apiserver.differential.crds.objects import Values
 from tests.apiserver.differential.crds.schemas import Schemas

@@ -16,7 +16,7 @@ import pytest
 
 from apiserver import LocalCluster, StatusError
 from apiserver.client import Object
-from apiserver.objects.placement.volumes import LOCAL_PROVISIONER, PROVISIONED_BY
+from apiserver.objects.semantics.volumes import LOCAL_PROVISIONER, PROVISIONED_BY
 from apiserver.real_nodes import node_host
 from apiserver.real_nodes.node_files import DIR_ANNOTATION
 from apiserver.real_nodes.runtimes.cri import ImageArchives

@@ -12,7 +12,7 @@ from collections.abc import Callable
 from typing import Any, NamedTuple
 
 from apiserver.objects.meta import int_value, label_selector_of, milli_value
-from apiserver.objects.placement.nodes import node_matches, term_matches, tolerates
+from apiserver.objects.semantics.nodes import node_matches, term_matches, tolerates
 
 Object = dict[str, Any]
 REQUIRED = "requiredDuringSchedulingIgnoredDuringExecution"

@@ -206,7 +206,7 @@ def test_nodes_are_compared_with_very_many_rules_in_steps_while_the_cluster_chan
     cache.remove_node("n1")
     cache.set_node({**cache.nodes["n2"].node, "metadata": {"name": "new"}})
     assert list(steps)
-    with CountedCalls("apiserver.objects.placement") as calls:
+    with CountedCalls("apiserver.objects.semantics") as calls:
         assert {node.name for node in decider.feasible(pod)} == {*names[2:], "new"}
     assert calls.names.count("node_matches") <= 3, "the decision does not use what was found in the steps"
 

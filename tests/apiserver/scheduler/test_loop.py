@@ -9,7 +9,7 @@ import pytest
 
 from apiserver.client import find_condition
 from apiserver.errors import StatusError
-from apiserver.objects.placement.volumes import BIND_COMPLETED, SELECTED_NODE
+from apiserver.objects.semantics.volumes import BIND_COMPLETED, SELECTED_NODE
 from apiserver.scheduler import SUCCESS, Code, PodKey, Scheduler, SchedulerConfig, Status, allow, parse_config, wait
 from apiserver.scheduler.cache.pod_info import key_of
 from tests.apiserver.scheduler.configurations import HEADER
@@ -100,7 +100,7 @@ async def test_other_tasks_run_while_nodes_are_compared_with_very_many_rules(api
 
     other_task = asyncio.create_task(work())
     run()
-    with CountedCalls("apiserver.objects.placement", __name__) as calls:
+    with CountedCalls("apiserver.objects.semantics", __name__) as calls:
         await client.create("pods", pod_with_cpu("p", affinity={"nodeAffinity": needed}))
         await eventually(lambda: node_of(api, "p"))
     other_task.cancel()

@@ -14,9 +14,9 @@ from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.nodes.simulated import DeviceHandle, NodeHandle, PodRule, PodSelection
 from apiserver.pytest_plugin import mark_etcd, mark_kube
 from apiserver.server.fault_injection import RequestLog
-from apiserver.testing.handles import Requests
-from apiserver.testing.node_handles import Device, Node
-from apiserver.testing.pod_handles import Pods, Rule
+from apiserver.testing.handles.nodes import Device, Node
+from apiserver.testing.handles.pods import Pods, Rule
+from apiserver.testing.handles.requests import Requests
 from kvcluster import AsyncCluster, Cluster
 from kvcluster.harness.faults.handles import Fault
 from kvcluster.harness.faults.rules import FaultRule

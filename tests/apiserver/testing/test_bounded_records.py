@@ -15,7 +15,7 @@ from apiserver.client import Object
 from apiserver.cluster import change_index
 from apiserver.nodes.simulated.shell import interpreter
 from apiserver.testing.access import backend_of, thread_of
-from apiserver.testing.fixture import _describe
+from apiserver.testing.fixtures.clusters import _describe
 from apiserver.testing.local_backend import LocalBackend
 from apiserver.testing.test_api import serve_test_api
 from kvcluster.errors import IncompleteRecordError, UnusedFaultError

@@ -10,7 +10,7 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.client import Object
-from apiserver.testing.fixture import _describe
+from apiserver.testing.fixtures.clusters import _describe
 from kvcluster.harness.failures import Failure
 from tests.apiserver.testing.test_failures import crd, custom
 from tests.helpers.builders import config_map, deployment

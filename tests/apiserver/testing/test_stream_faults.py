@@ -17,7 +17,7 @@ import aiohttp
 import pytest
 
 from apiserver import AsyncFault, AsyncLocalCluster, LocalCluster
-from apiserver.testing import log_followers
+from apiserver.testing.local_backend import log_followers
 from kvcluster.errors import UnusedFaultError
 from kvcluster.harness.faults import open_streams
 from kvcluster.virtual_time.virtual_clock import VirtualClock

@@ -25,8 +25,8 @@ from tests.apiserver.pytest_plugin.real_runs import run_on
 from tests.apiserver.pytest_plugin.runs import run_pytest
 
 # The clusters import these modules only on use, and the search below must find their classes.
-import_module("apiserver.testing.node_handles")
-import_module("apiserver.testing.pod_handles")
+import_module("apiserver.testing.handles.nodes")
+import_module("apiserver.testing.handles.pods")
 import_module("apiserver.testing.operator.handles")
 
 VALUES: dict[str, Any] = {

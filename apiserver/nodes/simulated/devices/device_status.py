@@ -22,7 +22,7 @@ from apiserver.errors import StatusError
 from apiserver.nodes.simulated.devices.devices import Key
 from apiserver.objects import api
 from apiserver.objects.meta import format_time
-from apiserver.objects.placement.resource_claims import claim_devices
+from apiserver.objects.semantics.resource_claims import claim_devices
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.timing.timers import for_step
 

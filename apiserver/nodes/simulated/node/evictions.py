@@ -15,8 +15,8 @@ from apiserver.client import find_condition, is_finished, is_mirror
 from apiserver.nodes.pods.state_machine import EVICTED
 from apiserver.nodes.reports.admit import Rejection
 from apiserver.objects import api
-from apiserver.objects.placement.nodes import tolerates
-from apiserver.objects.placement.resources import qos_class
+from apiserver.objects.semantics.nodes import tolerates
+from apiserver.objects.semantics.resources import qos_class
 
 HARD_GRACE_S = 1.0
 """The grace period after a hard eviction threshold: the kubelet's immediateEvictionGracePeriodSeconds."""

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 
 from apiserver.nodes.reports.node_conditions import build_node_conditions, kubelet_version
 from apiserver.objects import api
-from apiserver.objects.placement.node_features import declared_features_status
+from apiserver.objects.semantics.node_features import declared_features_status
 
 CAPACITY = {
     "cpu": "8",

@@ -28,7 +28,7 @@ from apiserver.nodes.pods import list_used_volumes
 from apiserver.nodes.simulated.pods.attachments import find_users
 from apiserver.objects import api
 from apiserver.objects.meta import is_condition_true, parse_quantity
-from apiserver.objects.placement.volumes import claims_of, is_prebound_to, pvc_name_of, size_of_volume
+from apiserver.objects.semantics.volumes import claims_of, is_prebound_to, pvc_name_of, size_of_volume
 from kvcluster.support.concurrency.failed_checks import report_bug
 from kvcluster.support.concurrency.tasks import Tasks
 

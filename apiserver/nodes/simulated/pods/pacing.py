@@ -12,7 +12,7 @@ from apiserver.nodes.pods.container_tracker import ContainerTracker
 from apiserver.nodes.simulated.containers.behaviors import Behavior
 from apiserver.nodes.simulated.containers.command_outcomes import COMMAND
 from apiserver.objects import api
-from apiserver.objects.placement.restarts import should_restart
+from apiserver.objects.semantics.restarts import should_restart
 
 MAX_RULE_WAIT_S = 5.0
 """The longest delay of a probe that holds up a rule. A pod with a startup probe needs about as long to become ready."""

@@ -14,7 +14,7 @@ from apiserver.client import find_condition, is_finished
 from apiserver.nodes.reports.admit import ResizeRejection, find_resize_rejection
 from apiserver.nodes.reports.resizing import resize_rank
 from apiserver.objects import api
-from apiserver.objects.placement.resizing import DEFERRED, RESIZE_PENDING, allocated_spec
+from apiserver.objects.semantics.resizing import DEFERRED, RESIZE_PENDING, allocated_spec
 
 
 class PodSizes:

@@ -20,10 +20,10 @@ from apiserver.nodes.network_view import NetworkView
 from apiserver.nodes.pods import hostname_of
 from apiserver.nodes.simulated.shell import Host
 from apiserver.objects import api
-from apiserver.objects.placement.dns_records import list_records
-from apiserver.objects.placement.network_policies import API_SERVER_PORTS
-from apiserver.objects.placement.routing import Routing, Source, find_service, route_service
-from apiserver.objects.placement.services import is_headless, service_key_of
+from apiserver.objects.semantics.dns_records import list_records
+from apiserver.objects.semantics.network_policies import API_SERVER_PORTS
+from apiserver.objects.semantics.routing import Routing, Source, find_service, route_service
+from apiserver.objects.semantics.services import is_headless, service_key_of
 
 _SHORT_NAME = re.compile(r"(?![0-9]+\Z)[a-z0-9_-]+")
 """A name without a dot. A number is an IPv4 address."""

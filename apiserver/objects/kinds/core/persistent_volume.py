@@ -43,7 +43,7 @@ from apiserver.objects.meta import (
     not_supported,
     shown,
 )
-from apiserver.objects.placement.volumes import storage_class_of
+from apiserver.objects.semantics.volumes import storage_class_of
 
 _RECLAIM_POLICIES = enum("v1.PersistentVolumeReclaimPolicy")
 _MOUNT_OPTIONS = "volume.beta.kubernetes.io/mount-options"

@@ -36,7 +36,7 @@ from apiserver.objects.meta import (
     parse_quantity,
     shown,
 )
-from apiserver.objects.placement.volumes import BETA_CLASS, storage_class_of
+from apiserver.objects.semantics.volumes import BETA_CLASS, storage_class_of
 
 # Access modes and their short names.
 _ACCESS_MODES = {

@@ -25,7 +25,7 @@ from apiserver.objects.kinds.fields import (
 from apiserver.objects.kinds.pod_template.container_lists import REGULAR_AND_INIT, ContainerList
 from apiserver.objects.kinds.strategy import restore
 from apiserver.objects.meta import Object, check_dns1123_subdomain, duplicate, forbidden, immutable, invalid, missing
-from apiserver.objects.placement.restarts import may_leave_terminated
+from apiserver.objects.semantics.restarts import may_leave_terminated
 
 _NEGATIVE = "must be a non-negative integer"
 _KNOWN_CONDITIONS = frozenset(("PodScheduled", "PodReadyToStartContainers", "Initialized", "ContainersReady", "Ready"))

@@ -21,8 +21,8 @@ from apiserver.objects.kinds.pod_template.resources import default_pod_resources
 from apiserver.objects.kinds.resource import SubresourceStrategy
 from apiserver.objects.kinds.strategy import MutableObject, restore
 from apiserver.objects.meta import Object, deep_copy, forbidden, invalid, parse_quantity
-from apiserver.objects.placement.references import MIRROR
-from apiserver.objects.placement.resources import POD_RESOURCES, resource_list_of
+from apiserver.objects.semantics.references import MIRROR
+from apiserver.objects.semantics.resources import POD_RESOURCES, resource_list_of
 
 _REQUEST_METADATA = (
     "name",

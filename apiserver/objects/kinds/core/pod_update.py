@@ -18,7 +18,7 @@ from apiserver.objects.kinds.pod_template.annotations import validate_annotation
 from apiserver.objects.kinds.pod_template.container_lists import REGULAR_AND_INIT
 from apiserver.objects.kinds.strategy import restore
 from apiserver.objects.meta import AnyObject, deep_copy, forbidden, invalid, missing, shown
-from apiserver.objects.placement.nodes import REQUIRED
+from apiserver.objects.semantics.nodes import REQUIRED
 
 _MUTABLE_FIELDS = (
     "`spec.containers[*].image`,`spec.initContainers[*].image`,"

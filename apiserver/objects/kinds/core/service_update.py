@@ -12,7 +12,7 @@ from apiserver.errors import Causes
 from apiserver.objects import api
 from apiserver.objects.kinds.strategy import MutableObject, keep_status, restore
 from apiserver.objects.meta import AnyObject, Object, forbidden, invalid
-from apiserver.objects.placement.services import HEADLESS
+from apiserver.objects.semantics.services import HEADLESS
 
 CLUSTER_IP, NODE_PORT, LOAD_BALANCER, EXTERNAL_NAME = "ClusterIP", "NodePort", "LoadBalancer", "ExternalName"
 

@@ -22,7 +22,7 @@ from apiserver.objects.kinds.fields import (
     too_many,
 )
 from apiserver.objects.meta import compile_failure, duplicate, encode, forbidden, invalid, missing, too_long
-from apiserver.objects.placement.devices import MAX_SELECTOR_COST, device_selector
+from apiserver.objects.semantics.devices import MAX_SELECTOR_COST, device_selector
 
 MAX_SELECTORS = 32
 MAX_SELECTOR_BYTES = 10 * 1024

@@ -16,7 +16,7 @@ from apiserver.objects.kinds.pod_template.placement import validate_tolerations
 from apiserver.objects.kinds.pod_template.security import APP_ARMOR, validate_profile_annotations
 from apiserver.objects.kinds.schemas import find_type
 from apiserver.objects.meta import DecodeError, decode_typed, forbidden, invalid
-from apiserver.objects.placement.references import DELETION_COST, MIRROR
+from apiserver.objects.semantics.references import DELETION_COST, MIRROR
 
 _TOLERATIONS = "scheduler.alpha.kubernetes.io/tolerations"
 _OBSOLETE = frozenset(

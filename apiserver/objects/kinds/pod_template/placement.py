@@ -29,7 +29,7 @@ from apiserver.objects.meta import (
     missing,
     not_supported,
 )
-from apiserver.objects.placement.nodes import PREFERRED, REQUIRED
+from apiserver.objects.semantics.nodes import PREFERRED, REQUIRED
 
 TAINT_EFFECTS = enum("v1.TaintEffect")
 

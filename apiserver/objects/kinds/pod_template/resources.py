@@ -28,7 +28,7 @@ from apiserver.objects.meta import (
     not_supported,
     parse_quantity,
 )
-from apiserver.objects.placement.resources import HUGE_PAGES, POD_RESOURCES, pod_quantities, qos_class, resource_list_of
+from apiserver.objects.semantics.resources import HUGE_PAGES, POD_RESOURCES, pod_quantities, qos_class, resource_list_of
 
 
 def default_pod_resources(spec: api.PodSpec) -> None:

@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 from apiserver.features import is_enabled
 from apiserver.objects import api
-from apiserver.objects.placement.devices import device_selector
-from apiserver.objects.placement.nodes import tolerates
+from apiserver.objects.semantics.devices import device_selector
+from apiserver.objects.semantics.nodes import tolerates
 from apiserver.scheduler.dra.devices.capacity import CapacityError, consumed_capacity
 from apiserver.scheduler.dra.devices.pools import Pool, PoolDevice
 from kvcluster.support.caches import make_room

@@ -9,7 +9,7 @@ from collections import Counter
 from collections.abc import Iterable
 
 from apiserver.objects import api
-from apiserver.objects.placement.resource_claims import claim_devices
+from apiserver.objects.semantics.resource_claims import claim_devices
 from apiserver.scheduler.dra.devices.capacity import nano_value
 from apiserver.scheduler.dra.devices.pools import PoolId
 

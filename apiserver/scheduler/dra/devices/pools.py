@@ -13,8 +13,8 @@ from typing import Any, Protocol
 
 from apiserver.features import is_enabled
 from apiserver.objects import api
-from apiserver.objects.placement.devices import device_taints
-from apiserver.objects.placement.nodes import HARD_EFFECTS, selector_matches
+from apiserver.objects.semantics.devices import device_taints
+from apiserver.objects.semantics.nodes import HARD_EFFECTS, selector_matches
 from apiserver.scheduler.dra.devices.capacity import nano_value
 
 PoolId = tuple[str, str]

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from apiserver.client import Indexer, InformerFactory
 from apiserver.objects import api
 from apiserver.objects.meta import LabelSelector, int_value, label_selector_of
-from apiserver.objects.placement.volumes import is_bound_claim, is_prebound_to, storage_class_of, volume_matches_claim
+from apiserver.objects.semantics.volumes import is_bound_claim, is_prebound_to, storage_class_of, volume_matches_claim
 from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.events import list_new_node_events
 

@@ -10,7 +10,7 @@ from apiserver import LocalCluster
 from apiserver.client import Object
 from apiserver.controllers.initial_objects import KIND_PROVISIONER
 from apiserver.nodes.simulated.containers.node_images import LOADED_IMAGES
-from apiserver.objects.placement.volumes import IS_PROVISIONED_LOCALLY
+from apiserver.objects.semantics.volumes import IS_PROVISIONED_LOCALLY
 from tests.helpers.repetitions import integration_after_rows
 
 MOUNT = {"volumeMounts": [{"name": "v", "mountPath": "/v"}]}

@@ -9,7 +9,7 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.client import Object
 from apiserver.controllers.initial_objects import KIND_PROVISIONER
-from apiserver.objects.placement.volumes import IS_PROVISIONED_LOCALLY, LOCAL_PROVISIONER
+from apiserver.objects.semantics.volumes import IS_PROVISIONED_LOCALLY, LOCAL_PROVISIONER
 from apiserver.testing.access import backend_of, thread_of
 from tests.helpers.builders import pod, pv, pvc
 from tests.helpers.repetitions import integration_after_rows

@@ -14,7 +14,7 @@ import pytest
 
 from apiserver.client import Client, LoopClock
 from apiserver.objects import api
-from apiserver.objects.placement.network_policies import Party, Policies, Route
+from apiserver.objects.semantics.network_policies import Party, Policies, Route
 from apiserver.real_nodes.policies import PolicyFilter
 from apiserver.real_nodes.runtimes.node_network import forward_egress
 from kvcluster.support.concurrency.tasks import Nursery

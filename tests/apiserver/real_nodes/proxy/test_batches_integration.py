@@ -7,7 +7,7 @@ from fractions import Fraction
 
 import pytest
 
-from apiserver.objects.placement.routing import ServicePort
+from apiserver.objects.semantics.routing import ServicePort
 from apiserver.real_nodes.proxy.batches import build_batches
 from apiserver.real_nodes.proxy.rules import NO_RULES, RuleSet, build_base_table, build_rules
 from tests.apiserver.real_nodes.markers import needs_nftables

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from apiserver.objects.placement.routing import ServicePort, read_service
+from apiserver.objects.semantics.routing import ServicePort, read_service
 from apiserver.real_nodes.proxy.batches import build_batches
 from apiserver.real_nodes.proxy.rules import NO_RULES, build_rules
 from apiserver.real_nodes.proxy.udp_flows import find_stale_flows

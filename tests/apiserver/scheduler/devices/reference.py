@@ -10,8 +10,8 @@ from decimal import Decimal
 from typing import Any, NamedTuple
 
 from apiserver.objects.meta import parse_quantity
-from apiserver.objects.placement.devices import device_selector, device_taints
-from apiserver.objects.placement.nodes import term_matches, tolerates
+from apiserver.objects.semantics.devices import device_selector, device_taints
+from apiserver.objects.semantics.nodes import term_matches, tolerates
 
 Object = dict[str, Any]
 

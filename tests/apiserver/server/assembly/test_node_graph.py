@@ -13,7 +13,7 @@ import pytest
 from apiserver.config import ApiServerConfig
 from apiserver.features import find_features, using_features
 from apiserver.objects.meta import Object
-from apiserver.objects.placement.references import MIRROR, ObjectKey, find_references, objects_of_pod
+from apiserver.objects.semantics.references import MIRROR, ObjectKey, find_references, objects_of_pod
 from apiserver.server import ApiServer
 from apiserver.server.auth import AuthorizationRequest, NodeAuthorizer, User, read_default_role
 from apiserver.server.configuration.authorizers import build_node_authorizer, build_rbac_authorizer

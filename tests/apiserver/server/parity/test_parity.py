@@ -10,7 +10,7 @@ import pytest
 
 from apiserver.config import ApiServerConfig
 from apiserver.objects.kinds.builtin import BUILTIN
-from apiserver.objects.placement.references import MIRROR
+from apiserver.objects.semantics.references import MIRROR
 from apiserver.server import ApiServer
 from kvcluster import AsyncCluster
 from tests.apiserver.server.parity import routes, subresources

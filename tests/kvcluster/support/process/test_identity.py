@@ -112,7 +112,7 @@ async def test_without_identities_a_cluster_starts_and_its_parent_controls_it(tm
 @pytest.mark.integration
 def test_the_clusters_of_the_fixtures_do_not_load_psutil():
     modules = list_modules(
-        "import sys, kvcluster.testing.fixture, apiserver.testing.fixture, apiserver, kvcluster\n"
+        "import sys, kvcluster.testing.fixture, apiserver.testing.fixtures.clusters, apiserver, kvcluster\n"
         "with kvcluster.Cluster(), apiserver.LocalCluster():\n"
         "    print(*sys.modules)"
     )

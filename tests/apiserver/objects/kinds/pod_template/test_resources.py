@@ -5,7 +5,7 @@ from __future__ import annotations
 from typing import Any
 
 from apiserver.objects.kinds.pod_template.resources import default_pod_resources
-from apiserver.objects.placement.resources import pod_quantities, pod_requests
+from apiserver.objects.semantics.resources import pod_quantities, pod_requests
 from tests.apiserver.objects.kinds.cases import validation
 
 test_validation = validation("""

@@ -1,0 +1,103 @@
+"""The DNS records of Services and pods. No I/O.
+
+    web.default.svc.cluster.local               A, AAAA: the Service's address; without one (headless), those of its ready pods
+                                                CNAME: the other name, for a Service of type ExternalName
+    _http._tcp.web.default.svc.cluster.local    SRV: port and name of the Service; headless: of each ready pod
+    db-0.db.default.svc.cluster.local           A, AAAA: one ready pod, by its host name
+    10-244-0-2.default.pod.cluster.local        A: the address in the name
+
+Source: Kubernetes DNS-Based Service Discovery 1.0.1. Upstream: the kubernetes plugin of CoreDNS.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping, Sequence
+from ipaddress import IPv4Address
+from typing import NamedTuple
+
+from apiserver.objects import api
+from apiserver.objects.semantics.routing import View, find_service, list_cluster_addresses
+from apiserver.objects.semantics.services import is_endpoint_ready, is_headless
+
+SPECIFICATION = "1.0.1"
+
+Records = list[tuple[str, str]]
+"""DNS records, each as its type and its data in zone file syntax."""
+
+
+class NamedEndpoint(NamedTuple):
+    """A ready endpoint. `ports` has the numbers of its named ports, by name and lower-case protocol."""
+
+    hostname: str
+    address: str
+    ports: Mapping[tuple[str, str], int]
+
+
+def list_records(view: View, labels: Sequence[str], domain: str = "cluster.local") -> Records | None:
+    """Returns the records of a name, given as its lower-case labels without the `domain`. None means that it does not exist."""
+    match labels:
+        case [] | ["svc" | "pod"]:
+            return []
+        case ["dns-version"]:
+            return [("TXT", SPECIFICATION)]
+        case [dashed, _, "pod"]:
+            try:
+                return [("A", str(IPv4Address(dashed.replace("-", "."))))]
+            except ValueError:
+                return None
+        case [*inner, name, namespace, "svc"]:
+            service = find_service(view, f"{namespace}/{name}")
+            return None if service is None else _find_in_service(view, service, inner, domain)
+    return None
+
+
+def _find_in_service(view: View, service: api.Service, inner: list[str], domain: str) -> Records | None:
+    """Resolves the labels that precede a Service's name. A headless Service without ready pods has no name."""
+    spec, name = service["spec"], name_service(service, domain)
+    if spec.get("type") == "ExternalName":
+        return [] if inner else [("CNAME", spec["externalName"].rstrip(".") + ".")]
+    endpoints = list_named_endpoints(view, service)
+    match inner:
+        case [] if is_headless(spec):
+            return _build_address_records([each.address for each in endpoints])
+        case []:
+            return _build_address_records(list_cluster_addresses(service))
+        case [port, protocol] if port[:1] == protocol[:1] == "_":
+            wanted = port[1:], protocol[1:]
+            if is_headless(spec):
+                targets = [(each.ports.get(wanted), f"{each.hostname}.{name}") for each in endpoints]
+            else:
+                targets = [(_name_ports(spec.get("ports") or ()).get(wanted), name)]
+            return [("SRV", f"0 100 {number} {target}") for number, target in targets if number] or None
+        case [hostname]:
+            return _build_address_records([each.address for each in endpoints if each.hostname == hostname])
+    return None
+
+
+def list_named_endpoints(view: View, service: api.Service) -> Iterator[NamedEndpoint]:
+    """Yields the ready endpoints of a Service. The default host name is the address, with dashes."""
+    metadata = service["metadata"]
+    for endpoint_slice in view.list_slices(f"{metadata['namespace']}/{metadata['name']}"):
+        if endpoint_slice["addressType"] == "FQDN":
+            continue
+        ports = _name_ports(endpoint_slice.get("ports") or ())
+        for endpoint in endpoint_slice.get("endpoints") or ():
+            if is_endpoint_ready(endpoint):
+                address = endpoint["addresses"][0]
+                yield NamedEndpoint(endpoint.get("hostname") or re.sub(r"[.:]", "-", address), address, ports)
+
+
+def name_service(service: api.Service, domain: str) -> str:
+    """Returns the absolute DNS name of a Service."""
+    metadata = service["metadata"]
+    return f"{metadata['name']}.{metadata['namespace']}.svc.{domain}."
+
+
+def _build_address_records(addresses: Sequence[str]) -> Records | None:
+    return [("AAAA" if ":" in address else "A", address) for address in dict.fromkeys(addresses)] or None
+
+
+def _name_ports(ports: Sequence[api.ServicePort | api.DiscoveryV1EndpointPort]) -> dict[tuple[str, str], int]:
+    named = [port for port in ports if port.get("name") and port.get("port")]
+    return {(port["name"], (port.get("protocol") or "TCP").lower()): port["port"] for port in named}

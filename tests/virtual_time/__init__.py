@@ -1,1 +1,1 @@
-"""Checks the promises of virtual time (docs/virtual-time.md)."""
+"""Checks the promises of virtual time (docs/reference/clock.md)."""

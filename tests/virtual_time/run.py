@@ -1,4 +1,4 @@
-"""Plays a plan as a user's test would, and checks the five promises of docs/virtual-time.md.
+"""Plays a plan as a user's test would, and checks the five promises of docs/reference/clock.md.
 
 No check depends on the speed of the host. The callees take real time only so that a wrong clock has a chance to outrun them.
 """

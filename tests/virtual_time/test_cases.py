@@ -1,4 +1,4 @@
-"""Single cases of the promises in docs/virtual-time.md."""
+"""Single cases of the promises in docs/reference/clock.md."""
 
 from __future__ import annotations
 

@@ -96,6 +96,7 @@ class Situation:
         is_parked: Whether an `advance` has ended, and nothing has asked for the pending brief steps since (parking.py).
         is_settling: Whether a `settle` is running that gives clients their time to react.
         horizon_s: Work that is due only at this time or later does not keep the running `settle` calls waiting.
+        catch_up_s: Up to when a running `settle` skips in "real" mode too, because the clock is behind the real time.
         is_step_awaited: Whether a request cannot be served before a brief step ends. The request may come from a callee.
         awaits_observer: Whether work waits in real time for a client, as with `delays="observed"`.
         holds: The calls into users' code.
@@ -119,6 +120,7 @@ class Situation:
     is_parked: bool = False
     is_settling: bool = False
     horizon_s: float = inf
+    catch_up_s: float = -inf
     is_step_awaited: bool = False
     awaits_observer: bool = False
     holds: Sequence[Hold] = ()
@@ -234,8 +236,8 @@ def choose_move(situation: Situation) -> Move:
 
     # Promise 4: clients get their time before any other jump. That includes a jump to a heartbeat or to the end of an
     # `advance`, because the client would otherwise act just before a deadline that follows.
-    is_long_automatic_jump = situation.target_s is None and goal_s > situation.now_s + NEAR_S
-    if is_long_automatic_jump and not situation.are_sockets_quiet:
+    is_automatic = situation.target_s is None and situation.mode != "real"
+    if is_automatic and goal_s > situation.now_s + NEAR_S and not situation.are_sockets_quiet:
         return Wait(Cause.SOCKETS)
     if situation.real_s < situation.reaction_real_s:
         return Wait(Cause.REACTIONS, situation.reaction_real_s)
@@ -290,7 +292,7 @@ def _find_goal_s(situation: Situation) -> float:
     if situation.target_s is not None:
         return min(work_s, situation.target_s)
     if situation.mode == "real":
-        return inf
+        return min(work_s, situation.catch_up_s) if situation.now_s < situation.catch_up_s else inf
     if situation.mode == "auto" and not situation.awaits_observer:
         return work_s
     if situation.brief_s == inf or (situation.mode == "manual" and situation.is_parked):

@@ -10,6 +10,7 @@ import orjson
 from apiserver.client import Manifests, Object
 from apiserver.cluster.control_plane import ControlPlane
 from apiserver.config import ApiServerConfig, features_of
+from apiserver.testing.commands.installation import has_callers
 from apiserver.testing.commands.objects import ObjectCommands
 from apiserver.testing.manifests.applied import AppliedObjects, load_applied, store_crds
 from apiserver.testing.manifests.packages import has_chart, list_custom_kinds, reject_bundles, render_charts
@@ -49,6 +50,12 @@ class InitialObjects:
     def has_unstored(self) -> bool:
         """Whether any object is left for `write`."""
         return bool(self._find_unstored(self._installed) or self._find_unstored(self._applied))
+
+    def count_settles(self) -> int:
+        """Returns how often a start on an empty store lets the controllers process these objects."""
+        if has_callers(self._installed.others):
+            return 2  # `install` also waits before it creates the callers
+        return 1 if self._installed.others or self._applied.others else 0
 
     async def store_crds(self, plane: ControlPlane, config: ApiServerConfig, validate: ValidateCrds) -> None:
         """Writes the CRDs into an empty store before the API server starts, which is faster than applying them."""

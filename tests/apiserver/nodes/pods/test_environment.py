@@ -41,6 +41,22 @@ def test_references_to_variables_are_expanded(text: str, expanded: str):
     assert expand(text, {"A": "1"}) == expanded
 
 
+async def test_each_object_is_read_once_for_all_variables_of_a_container():
+    read = []
+
+    async def find_and_count(resource: str, namespace: str, name: str) -> Object | None:
+        read.append(resource)
+        return await find(resource, namespace, name)
+
+    env = [
+        {"name": key, "valueFrom": {"configMapKeyRef": {"name": "settings", "key": key}}} for key in ("mode", "size")
+    ]
+    env.append({"name": "mode", "valueFrom": {"secretKeyRef": {"name": "settings", "key": "mode", "optional": True}}})
+    environment = await build_environment(FACTS, {"name": "web", "env": env}, [], find_and_count)
+    assert environment == {"mode": "fast", "size": "3"}
+    assert read == ["configmaps", "secrets"]
+
+
 async def test_variables_can_come_from_fields_resources_and_objects():
     resources = {"limits": {"cpu": "250m"}, "requests": {"memory": "64Mi"}}
     environment = await variables(

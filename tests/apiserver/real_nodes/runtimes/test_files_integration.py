@@ -9,8 +9,9 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, closing
 from pathlib import Path
+from typing import BinaryIO
 
 import pytest
 
@@ -60,6 +61,7 @@ class FakeHost:
             [*command, "sh", "-c", MOUNTS, "sh", str(user if is_root else 0)],
             stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
         )  # fmt: skip
+        self.mount_table = Path(f"/proc/{self._holder.pid}/mountinfo")
         self.enter = ["nsenter", f"--target={self._holder.pid}", "--mount"]
         if not is_root:
             self.enter += ["--user", "--preserve-credentials"]
@@ -79,6 +81,9 @@ class NodeOnFakeHost(NodeNamespace):
     def __init__(self, machine: FakeHost, **settings) -> None:
         super().__init__(**settings)
         self._machine = machine
+
+    def _open_host_mounts(self) -> BinaryIO:
+        return self._machine.mount_table.open("rb")
 
     def _command(self) -> list[str]:
         return [*self._machine.enter, *super()._command()]
@@ -310,6 +315,35 @@ async def test_a_node_for_images_releases_what_the_host_unmounts():
         machine.run("umount /srv/one/nas")
         assert b"/srv/one/nas" not in await node.run("cat", "/proc/self/mountinfo")
     machine.close()
+
+
+START_CONTAINER = """
+mkfifo /srv/ready
+unshare --mount --propagation=unchanged sh -c '
+    mount --rbind /srv/one /srv/plain; mount -o remount,bind,ro /srv/plain; echo $$ > /srv/ready; exec sleep infinity
+' > /dev/null 2>&1 &
+cat /srv/ready
+"""
+"""Imitates a container of containerd that has /srv/one as a read-only volume with `mountPropagation: HostToContainer`."""
+
+
+async def test_a_node_for_images_examines_its_containers_only_when_the_mounts_of_the_host_change():
+    """Otherwise each start of a pod, for which containerd mounts, would cost time for each running container."""
+
+    async def is_read_only(path: str) -> bool:
+        # The init process handles a change of the mounts before it serves the next request.
+        mounts = (await node.run("cat", f"/proc/{container}/mountinfo")).decode()
+        assert f" {path} " in mounts
+        return f" {path} ro," in mounts
+
+    with closing(FakeHost(find_user("root"))) as machine:
+        async with started(NodeOnFakeHost(machine, runs_images=True)) as node:
+            container = int(await node.run("sh", "-c", START_CONTAINER))
+            await node.run("mount", "-t", "tmpfs", "rootfs", "/srv/file/directory")
+            assert not await is_read_only("/srv/plain/nas")  # an examination would have taken it for a new mount
+
+            machine.run("mkdir /srv/one/stick; mount -t tmpfs stick /srv/one/stick")
+            assert await is_read_only("/srv/plain/stick")
 
 
 OLD_KERNEL = """

@@ -30,6 +30,14 @@ def deploy(kube):
     kube.apply(WEB)
     kube.wait("deployment/web", "Available")
 """
+PLUGIN = {
+    "kvcluster",
+    "kvcluster.pytest_plugin",
+    "kvcluster.testing",
+    "kvcluster.testing.pytest_internals",
+    "kvcluster.testing.pytest_run",
+}
+"""The modules that every run of every project loads."""
 
 
 @pytest.fixture
@@ -50,7 +58,7 @@ def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def run_pytest(project: Path, suite: str, *options: str) -> str:
-    (project / "test_suite.py").write_text(suite)
+    (project / "test_suite.py").write_text(f"PLUGIN = {PLUGIN!r}\n{suite}")
     return subprocess.run(
         [*RUN_PYTEST, *options], cwd=project, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
     ).stdout
@@ -65,7 +73,7 @@ def test_fails():
 
 def test_process():
     ours = {name for name in sys.modules if name.startswith(("apiserver", "kvcluster"))}
-    assert ours == {"kvcluster", "kvcluster.pytest_plugin"}
+    assert ours == PLUGIN
     assert not [finder for finder in sys.meta_path if "kvcluster" in finder.__module__]
 """
     report = run_pytest(project, suite)
@@ -106,7 +114,7 @@ def test_modules(kube):
     assert len(ours) > 100
     rewritten = {module.__name__ for module in ours if "Rewriting" in type(module.__loader__).__name__}
     # pytest loads these to find the plugin.
-    assert rewritten <= {"kvcluster", "kvcluster.pytest_plugin"}
+    assert rewritten <= PLUGIN
     assert gc.get_freeze_count() == 0
 """
     report = run_pytest(project, suite)

@@ -85,7 +85,8 @@ def run_command(command: str, directory: Path) -> Result:
 
 def read_job_command(framework: str, selection: str) -> str:
     """Returns the exploration of the CI job for "kubebuilder" or "kopf". The flags in `selection` limit it to a few runs."""
-    workflow, job_for_kopf = map(yaml.safe_load, blocks(read_section("explore-ci.md", "A CI job"), "yaml"))
+    section = read_section("explore-ci.md", "Run explore in a CI job")
+    workflow, job_for_kopf = map(yaml.safe_load, blocks(section, "yaml"))
     steps = (job_for_kopf if framework == "kopf" else workflow["jobs"]["explore"])["steps"]
     [command] = [step["run"] for step in steps if step.get("run", "").startswith("apiserver")]
     return command.replace("explore --setup", f"explore {selection} --setup")

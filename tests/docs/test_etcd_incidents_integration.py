@@ -1,4 +1,4 @@
-"""Each test of docs/etcd-fixture.md fails with the bug that the page shows. test_snippets.py runs them without it."""
+"""Each test of docs/etcd-incidents.md fails with the bug that the page shows. test_snippets.py runs them without it."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.helpers.guides import read_section
+from tests.helpers.guides import DOCS
 from tests.helpers.processes import RUN_PYTEST
 from tests.helpers.waiting import WAIT_S
 
-PAGE = read_section("etcd-fixture.md", "Test an etcd client against production incidents")
+PAGE = (DOCS / "etcd-incidents.md").read_text()
 CODE_AND_BUG = re.compile(r"^```python\n(.*?)^```.*?^```diff\n(.*?)^```", re.M | re.S)
 FAILURES = {
     "test_an_expired_token": "invalid auth token",

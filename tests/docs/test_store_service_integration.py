@@ -1,4 +1,4 @@
-"""The systemd unit and the CI job of docs/store-operations.md work, as far as that can be tested without systemd and GitHub."""
+"""The systemd unit and the CI job of docs/store-systemd.md work, as far as that can be tested without systemd and GitHub."""
 
 from __future__ import annotations
 
@@ -23,13 +23,13 @@ from kvcluster.cli.config_file import read_config_file
 from kvcluster.cli.serving import build_config
 from kvcluster.client.sync import connect
 from kvcluster.errors import PeerRejectedError
-from tests.helpers.guides import read_section
+from tests.helpers.guides import DOCS
 from tests.helpers.ports import free_ports
 from tests.helpers.processes import run_process
 from tests.helpers.waiting import WAIT_S
 from tests.kvcluster.server.test_tls import Authority
 
-PAGE = read_section("store-operations.md", "Run the store under systemd")
+PAGE = (DOCS / "store-systemd.md").read_text()
 ONE_MEMBER, UNIT, THREE_MEMBERS, JOB = re.findall(r"^```\w+\n(.*?)^```", PAGE, re.M | re.S)
 BIN = Path(sys.executable).parent
 

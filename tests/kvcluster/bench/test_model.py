@@ -106,8 +106,9 @@ def test_an_invalid_file_gets_one_sentence(tmp_path: Path, text: str, message: s
 
 
 def test_the_example_of_the_docs_is_valid_and_every_key_is_documented(tmp_path: Path):
-    page = (Path(__file__).parents[3] / "docs/bench-file.md").read_text()
-    assert plan_of(tmp_path, page.partition("```yaml")[2].partition("```")[0]).rate == 500
+    guide = (Path(__file__).parents[3] / "docs/bench-file.md").read_text()
+    assert plan_of(tmp_path, guide.partition("```yaml")[2].partition("```")[0]).rate == 500
+    page = (Path(__file__).parents[3] / "docs/reference/load-test-file.md").read_text()
     for part in (Model, DataSet, Writers, Readers, Watchers, Incident):
         assert [field.name for field in fields(part) if f"`{field.name}`" not in page] == []
 

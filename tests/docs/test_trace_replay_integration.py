@@ -1,4 +1,4 @@
-"""examples/trace_replay prints the tables of docs/scheduler.md."""
+"""examples/trace_replay prints the tables of docs/scheduler-policies.md."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from apiserver.scheduler import ProfileConfig, SchedulerConfig
 
 ROOT = Path(__file__).resolve().parents[2]
 EXAMPLE = ROOT / "examples/trace_replay"
-PAGE = (ROOT / "docs/scheduler.md").read_text()
+PAGE = (ROOT / "docs/scheduler-policies.md").read_text()
 
 
 @pytest.fixture

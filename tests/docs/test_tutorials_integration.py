@@ -39,7 +39,7 @@ def run(directory: Path, *command: str, timeout_s: float = WAIT_S) -> str:
     return done.stdout
 
 
-FIRST_POD = "".join(re.findall(r"^```sh\n(.*?)^```", read_section("nodes.md", "Your first pod"), re.M | re.S))
+FIRST_POD = "".join(re.findall(r"^```sh\n(.*?)^```", read_section("nodes.md", "Run your first pod"), re.M | re.S))
 
 
 def snippets(page: str, language: str) -> str:
@@ -86,8 +86,8 @@ async def test_the_tutorial_about_nodes(tmp_path: Path):
 @pytest.mark.skipif(not find_binary("kubectl"), reason="kubectl is not installed")
 def test_the_commands_about_devices_print_what_the_page_shows(tmp_path: Path):
     """Except for times, the port and XDG_STATE_HOME."""
-    shown = snippets("simulated-nodes.md", "console")
-    (manifest,) = re.findall(r'^TRAINING = """\n(.*?)^"""', snippets("simulated-nodes.md", "python"), re.M | re.S)
+    shown = snippets("gpus.md", "console")
+    (manifest,) = re.findall(r'^TRAINING = """\n(.*?)^"""', snippets("gpus.md", "python"), re.M | re.S)
     (tmp_path / "training.yaml").write_text(manifest)
     commands = "".join(f"echo {shlex.quote(f'$ {line}')}\n{line}\n" for line in re.findall(r"^\$ (.*)", shown, re.M))
     begin = "export KUBECONFIG=$PWD/kubeconfig; trap 'apiserver down' EXIT"
@@ -101,9 +101,7 @@ def test_the_commands_about_devices_print_what_the_page_shows(tmp_path: Path):
 async def test_the_tutorial_about_device_drivers(tmp_path: Path):
     await skip_without_namespaces()
     (tmp_path / "examples").symlink_to(ROOT / "examples")
-    output = run(
-        tmp_path, "sh", "-ec", f"trap 'apiserver down' EXIT\n{snippets('simulated-nodes.md', 'sh')}trap - EXIT"
-    )
+    output = run(tmp_path, "sh", "-ec", f"trap 'apiserver down' EXIT\n{snippets('gpus.md', 'sh')}trap - EXIT")
     assert "\nGPU_0=ready\n" in output
 
 
@@ -120,6 +118,13 @@ def test_the_tutorial_about_the_store(tmp_path: Path):
     times = re.findall(r"^m\d (\d{4}-\S+ \S+) ", output, re.M)
     assert times == sorted(times), "the logs are not merged by time"
     assert all(f" became {role} at term " in output for role in ("pre-candidate", "candidate", "leader", "follower"))
+
+
+def test_the_commands_that_operate_the_store(tmp_path: Path):
+    commands = snippets("store-operations.md", "sh").replace("kvcluster up", "kvcluster up --base-port 0")
+    output = run(tmp_path, "sh", "-ec", f"trap 'kvcluster down' EXIT\n{commands}")
+    for message in ("promoted m3", "removed m0", "compacted revision 1", "Authentication Enabled\nOK\n"):
+        assert message in output
 
 
 # Later flags override earlier ones. A sweep of one step does not finish (exit code 3), or does not sustain that step (1).

@@ -15,13 +15,13 @@ import pytest
 
 from apiserver.real_nodes.runtimes.requirements import missing_packages
 from tests.apiserver.real_nodes.runtimes.containers import write_busybox
-from tests.helpers.guides import read_section
+from tests.helpers.guides import DOCS
 from tests.helpers.waiting import WAIT_S
 
 pytestmark = pytest.mark.third_party
 
 ADDRESS = "10.211.0.2"
-PAGE = read_section("nodes.md", "Join real machines")
+PAGE = (DOCS / "kubeadm.md").read_text()
 """The tests start the cluster with the command on this page."""
 WEB = """
 apiVersion: v1

@@ -76,9 +76,9 @@ def pod_with_slots(name: str, slots: int = 1, labels: dict[str, str] | None = No
 
 
 def load_gang_plugin() -> Any:
-    page = (Path(__file__).parents[3] / "docs/scheduler.md").read_text()
+    page = (Path(__file__).parents[3] / "docs/scheduler-plugins.md").read_text()
     names = {"__name__": "conftest"}
-    exec(re.search(r"# Gang scheduling.*?```python\n(.*?)```", page, re.S)[1], names)
+    exec(re.search(r"# Start the pods of a gang together.*?```python\n(.*?)```", page, re.S)[1], names)
     return names["Gang"]()
 
 

@@ -15,9 +15,9 @@ from collections.abc import Collection, Mapping, Sequence
 from ipaddress import ip_address
 from typing import Any, NamedTuple
 
-import yaml
-
 from apiserver.features import DEFAULT_VERSION, RELEASES, find_nearest, parse_pin
+from kvcluster.support.encoding.document_files import read_documents, read_first_document
+from kvcluster.support.encoding.documents import DocumentError, Scalar
 from kvcluster.support.errors import ConfigError, KvClusterError
 
 API_VERSION = "kind.x-k8s.io/v1alpha4"
@@ -25,8 +25,6 @@ DEFAULT_NAME = "kind"
 CONTROL_PLANE, WORKER = "control-plane", "worker"
 OPTIONS_VARIABLE = "KVCLUSTER_KIND_OPTIONS"
 NAME_PATTERN = "^[a-z0-9.-]+$"
-MAX_ALIASED_SIZE = 1_000_000
-"""How many values and characters aliases may add to a config file, or to one of its patches. A file with more is rejected."""
 KUBEADM_VERSIONS = ("kubeadm.k8s.io/v1beta3", "kubeadm.k8s.io/v1beta4")
 INIT, JOIN = "InitConfiguration", "JoinConfiguration"
 """The documents with which kubeadm sets up the first node of the control plane, and all other nodes."""
@@ -41,17 +39,26 @@ FIELDS: Mapping[str, Mapping[str, type]] = {
         "role": str, "image": str, "labels": dict, "extraMounts": list, "extraPortMappings": list,
         "kubeadmConfigPatches": list, "kubeadmConfigPatchesJSON6902": list,
     },
-    "Mount": {"hostPath": str, "containerPath": str, "readOnly": str, "selinuxRelabel": str, "propagation": str},
-    "PortMapping": {"containerPort": str, "hostPort": str, "listenAddress": str, "protocol": str},
+    "Mount": {"hostPath": str, "containerPath": str, "readOnly": bool, "selinuxRelabel": bool, "propagation": str},
+    "PortMapping": {"containerPort": int, "hostPort": int, "listenAddress": str, "protocol": str},
     "Networking": {
-        "ipFamily": str, "apiServerPort": str, "apiServerAddress": str, "podSubnet": str, "serviceSubnet": str,
-        "disableDefaultCNI": str, "kubeProxyMode": str, "dnsSearch": list,
+        "ipFamily": str, "apiServerPort": int, "apiServerAddress": str, "podSubnet": str, "serviceSubnet": str,
+        "disableDefaultCNI": bool, "kubeProxyMode": str, "dnsSearch": list,
     },
 }  # fmt: skip
-"""The fields of each type of the config file. All scalars are read as strings, so that a label keeps the value 1.10."""
-YAML_TYPES: Mapping[type, str] = {str: "a single value", list: "a list", dict: "a mapping"}
-_BOOLEANS = dict.fromkeys(("true", "yes", "y", "on"), True) | dict.fromkeys(("false", "no", "n", "off"), False)
-"""The words that Go's YAML decoder accepts for a boolean field."""
+"""The fields of each type of the config file."""
+YAML_TYPES: Mapping[type, str] = {
+    str: "a single value",
+    bool: "true or false, without quotes",
+    int: "a whole number, without quotes",
+    list: "a list",
+    dict: "a mapping",
+}
+_QUOTED_BOOLEANS = {
+    **dict.fromkeys(("y", "Y", "yes", "Yes", "YES", "on", "On", "ON"), True),
+    **dict.fromkeys(("n", "N", "no", "No", "NO", "off", "Off", "OFF"), False),
+}
+"""The words that kind 0.31 accepts for a boolean field even in quotes, unlike "true" and "false"."""
 
 
 class Unsupported(NamedTuple):
@@ -73,7 +80,7 @@ UNSUPPORTED = {
     "extraPortMappings": Unsupported("simulated nodes have no ports, unlike those of --runtime process or cri"),
     "ipFamily": Unsupported("nodes and pods have only IPv4 addresses", ("ipv4",)),
     "podSubnet": Unsupported("the nodes choose the addresses of pods", ("10.244.0.0/16",)),
-    "disableDefaultCNI": Unsupported("no other network plugin can run", ("false",)),
+    "disableDefaultCNI": Unsupported("no other network plugin can run"),
     "kubeProxyMode": Unsupported("kube-proxy does not run", ("iptables",)),
     "dnsSearch": Unsupported("the nodes have no DNS settings of their own"),
 }
@@ -161,7 +168,7 @@ def read_config(content: bytes | None, name: str, image: str) -> ClusterConfig:
             raise KindError(f'invalid configuration for node {index}: "{role}" is not a valid node role')
         counts[role] += 1
         number = str(counts[role]) if counts[role] > 1 else ""
-        labels = _check_strings(entry, "labels")
+        labels = _decode_mapping(entry, "labels", str)
         patches = [*_read_patches(cluster), *_read_patches(entry)]
         all_patches += patches
         own_kind = INIT if role == CONTROL_PLANE and counts[role] == 1 else JOIN
@@ -194,9 +201,15 @@ def check_name(name: str) -> None:
 
 def _parse(content: bytes) -> dict[str, Any]:
     try:
-        document = next(yaml.load_all(content, _StringLoader), None) or {}  # kind reads only the first document
-    except (yaml.YAMLError, RecursionError) as error:
-        raise KindError(f"unable to decode config: {' '.join(str(error).split())}") from None
+        first = read_first_document(content, is_typed=True)
+    except DocumentError as error:
+        raise KindError(f"unable to decode config: {error}") from None
+    if first.duplicates:
+        duplicate = first.duplicates[0]
+        raise KindError(
+            f'unable to decode config: line {duplicate.line}: mapping key "{duplicate.key}" already defined'
+        )
+    document = first.value or {}
     if not isinstance(document, dict):
         raise KindError("unable to decode config: it must be a mapping")
     if document.get("apiVersion") != API_VERSION:
@@ -206,75 +219,54 @@ def _parse(content: bytes) -> dict[str, Any]:
     return _check_fields(document, "Cluster")
 
 
-class _StringLoader(yaml.SafeLoader):
-    """Reads each scalar but null as a string, as Go does for a field of that type. It limits what aliases add."""
-
-    def __init__(self, stream: bytes | str) -> None:
-        super().__init__(stream)
-        self._size = 0  # one for each value and for each character, including those of aliases
-        self._aliased = 0
-        self._sizes: dict[yaml.Node, int] = {}
-
-    def compose_node(self, parent: yaml.Node | None, index: yaml.Node | int | None) -> yaml.Node:
-        is_alias, start = self.check_event(yaml.AliasEvent), self._size
-        node = super().compose_node(parent, index)
-        if not is_alias:
-            self._size += 1 + (len(node.value) if isinstance(node, yaml.ScalarNode) else 0)
-            self._sizes[node] = self._size - start
-            return node
-        if node not in self._sizes:
-            raise yaml.YAMLError("an anchor contains itself")
-        self._size += self._sizes[node]
-        self._aliased += self._sizes[node]
-        if self._aliased > MAX_ALIASED_SIZE:
-            raise yaml.YAMLError(f"excessive aliasing: aliases may add {MAX_ALIASED_SIZE:,} values and characters")
-        return node
-
-
-for _tag in ("bool", "int", "float", "timestamp"):
-    _StringLoader.add_constructor(f"tag:yaml.org,2002:{_tag}", lambda _, node: node.value)
-
-
 def _check_fields(fields: object, type_name: str) -> dict[str, Any]:
     """Returns the fields that are not empty. Raises KindError for an unknown field, or a value of the wrong type."""
     if not isinstance(fields, dict):
         raise KindError(f"unable to decode config: a v1alpha4.{type_name} must be a mapping")
+    decoded = {}
     for field, value in fields.items():
         expected = FIELDS[type_name].get(field)
         if expected is None:
             raise KindError(f"unable to decode config: field {field} not found in type v1alpha4.{type_name}")
-        if value is not None and not isinstance(value, expected):
-            raise KindError(f"unable to decode config: field {field} must be {YAML_TYPES[expected]}")
-    return {field: value for field, value in fields.items() if value}
+        decoded[field] = _decode(value, expected, f"field {field}")
+    return {field: value for field, value in decoded.items() if value}
 
 
-def _check_strings(fields: Mapping[str, Any], field: str) -> dict[str, str]:
-    """Returns the mapping in a field such as `labels`. Raises KindError unless its keys and values are scalars."""
-    strings = {}
-    for key, value in fields.get(field, {}).items():
-        if not isinstance(key, str) or not isinstance(value, str | None):
-            raise KindError(f"unable to decode config: {field}.{key} must be {YAML_TYPES[str]}")
-        strings[key] = value or ""
-    return strings
+def _decode(value: object, expected: type, name: str) -> Any:
+    """Converts a value to the type of its field, as Go does; null is the zero value. `name` is for the KindError."""
+    if value is None:
+        return expected()
+    meaning = value.value if isinstance(value, Scalar) else value
+    if expected is str and isinstance(value, str):
+        return str(value)
+    if type(meaning) is expected:
+        return meaning
+    if expected is bool and isinstance(meaning, str) and meaning in _QUOTED_BOOLEANS:
+        return _QUOTED_BOOLEANS[meaning]
+    if expected is int and isinstance(meaning, float) and meaning.is_integer():
+        return int(meaning)
+    raise KindError(f"unable to decode config: {name} must be {YAML_TYPES[expected]}")
 
 
-def _read_mount(fields: Mapping[str, str]) -> Mount:
+def _decode_mapping(fields: Mapping[str, Any], field: str, expected: type) -> dict[str, Any]:
+    """Returns the mapping in a field such as `labels`. Raises KindError unless its values have the expected type."""
+    return {key: _decode(value, expected, f"{field}.{key}") for key, value in fields.get(field, {}).items()}
+
+
+def _read_mount(fields: Mapping[str, Any]) -> Mount:
     """As in kind, a relative hostPath starts at the working directory. selinuxRelabel has no effect: pods have no labels."""
     if "hostPath" not in fields or "containerPath" not in fields:
         raise KindError("each entry of extraMounts needs a hostPath and a containerPath")
-    read_only = _BOOLEANS.get(fields.get("readOnly", "false").lower())
-    if read_only is None:
-        raise KindError("unable to decode config: field readOnly must be true or false")
-    return Mount(os.path.abspath(fields["hostPath"]), fields["containerPath"], read_only)
+    return Mount(os.path.abspath(fields["hostPath"]), fields["containerPath"], fields.get("readOnly", False))
 
 
-def _read_port(fields: Mapping[str, str]) -> PortMapping:
+def _read_port(fields: Mapping[str, Any]) -> PortMapping:
     """The default address is 127.0.0.1, although kind listens on all addresses."""
-    host_port, container_port = fields.get("hostPort", "0"), fields.get("containerPort", "0")
-    if host_port == "-1":  # in kind, both -1 and 0 mean any free port
-        host_port = "0"
+    host_port, container_port = fields.get("hostPort", 0), fields.get("containerPort", 0)
+    if host_port == -1:  # in kind, both -1 and 0 mean any free port
+        host_port = 0
     for number, lowest in ((host_port, 0), (container_port, 1)):
-        if not re.fullmatch("[0-9]{1,5}", number) or not lowest <= int(number) <= 65535:
+        if not lowest <= number <= 65535:
             raise KindError(f"extraPortMappings: invalid port number: {number}")
     protocol = fields.get("protocol", "TCP").upper()
     if protocol not in ("TCP", "UDP", "SCTP"):
@@ -283,7 +275,7 @@ def _read_port(fields: Mapping[str, str]) -> PortMapping:
         address = ip_address(fields.get("listenAddress", "127.0.0.1"))
     except ValueError as error:
         raise KindError(f"extraPortMappings: {error}") from None
-    return PortMapping(str(address), int(host_port), int(container_port), protocol)
+    return PortMapping(str(address), host_port, container_port, protocol)
 
 
 def _read_patches(fields: Mapping[str, Any]) -> list[_Patch]:
@@ -293,10 +285,10 @@ def _read_patches(fields: Mapping[str, Any]) -> list[_Patch]:
         if not isinstance(text, str):
             raise KindError("unable to decode config: each entry of kubeadmConfigPatches must be a string")
         try:
-            documents = [document for document in yaml.load_all(text, _StringLoader) if document]
-        except (yaml.YAMLError, RecursionError) as error:
-            raise KindError(f"unable to decode kubeadmConfigPatches: {' '.join(str(error).split())}") from None
-        patches += [_read_patch(document) for document in documents]
+            documents = read_documents(text.encode())  # kind converts a patch to JSON, by the rules of Kubernetes
+        except DocumentError as error:
+            raise KindError(f"unable to decode kubeadmConfigPatches: {error}") from None
+        patches += [_read_patch(document.value) for document in documents if document.value]
     return patches
 
 
@@ -326,12 +318,13 @@ def _read_patch(document: object) -> _Patch:
 
 def _build_flags(cluster: Mapping[str, Any], networking: Mapping[str, Any]) -> list[str]:
     flags = []
-    for field, flag in (("featureGates", "--feature-gates"), ("runtimeConfig", "--runtime-config")):
-        for key, value in _check_strings(cluster, field).items():
-            flags.append(f"{flag}={key}={value}")
+    for gate, is_enabled in _decode_mapping(cluster, "featureGates", bool).items():
+        flags.append(f"--feature-gates={gate}={str(is_enabled).lower()}")
+    for key, value in _decode_mapping(cluster, "runtimeConfig", str).items():
+        flags.append(f"--runtime-config={key}={value}")
     if "apiServerAddress" in networking:
         flags.append(f"--host={networking['apiServerAddress']}")
-    if networking.get("apiServerPort", "-1") != "-1":  # in kind, both -1 and 0 mean any free port
+    if networking.get("apiServerPort", -1) != -1:  # in kind, both -1 and 0 mean any free port
         flags.append(f"--port={networking['apiServerPort']}")
     if "serviceSubnet" in networking:
         flags.append(f"--service-cluster-ip-range={networking['serviceSubnet']}")

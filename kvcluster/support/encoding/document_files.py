@@ -1,7 +1,7 @@
 """The one reader of the YAML and JSON files that users write. Its functions differ in how they find the documents.
 
     read_documents         manifests: all documents, as `kubectl apply -f` reads them
-    read_first_document    a kubeconfig or a component's configuration, as client-go and etcd read it
+    read_first_document    a kubeconfig or a component's configuration, as client-go, etcd and kind read it
     read_only_document     the formats of our own, which have one document
 
 A file is UTF-8, or UTF-16 with a byte order mark. All functions raise DocumentError.
@@ -61,11 +61,14 @@ def read_documents(content: bytes, *, rejects_local_tags: bool = False) -> list[
         raise (not_json if not_json.line > not_yaml.line else not_yaml) from None
 
 
-def read_first_document(content: bytes) -> Document:
-    """Returns the first document of a file, and ignores the others. The value of an empty file is None."""
+def read_first_document(content: bytes, *, is_typed: bool = False) -> Document:
+    """Returns the first document of a file, and ignores the others. The value of an empty file is None.
+
+    `YamlReader` explains `is_typed`.
+    """
     from kvcluster.support.encoding.yaml_reader import YamlReader
 
-    return next(YamlReader().parse(_decode(content).encode()), Document(None))
+    return next(YamlReader(is_typed=is_typed).parse(_decode(content).encode()), Document(None))
 
 
 def read_only_document(content: bytes, *, is_manifest: bool = False) -> Document:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Self
 
 MAX_DEPTH = 200
 """A deeper document is rejected. It stays below the 255 levels that orjson can encode."""
@@ -56,6 +56,21 @@ class DuplicateKey(NamedTuple):
         if self.is_merged:
             return f"the merge key << in line {self.line} overrides the key {json.dumps(self.key)} above it"
         return f"duplicate key {json.dumps(self.key)} in line {self.line}: its first value is lost"
+
+
+class Scalar(str):
+    """The text of a boolean or a number, for a caller that knows which type each field has. `1.10` keeps its last digit.
+
+    Attributes:
+        value: What the text means in a field that is not a string.
+    """
+
+    value: bool | int | float
+
+    def __new__(cls, text: str, value: bool | int | float) -> Self:
+        scalar = super().__new__(cls, text)
+        scalar.value = value
+        return scalar
 
 
 class Document(NamedTuple):

@@ -290,16 +290,40 @@ networking: {apiServerPort: 6444, serviceSubnet: 10.97.0.0/16, ipFamily: ipv4, d
     ]
 
 
+def test_the_field_decides_what_a_value_means() -> None:
+    fields = """
+featureGates: {HPAScaleToZero: yes}
+nodes:
+- &first
+  labels: {version: 1.10, spot: no, 010: ~}
+  extraPortMappings: [{containerPort: 0x50}]
+- role: worker
+  <<: [*first, {role: control-plane}]
+"""
+    config = read_config((HEADER + fields).encode(), "", "")
+    assert config.flags == ["--feature-gates=HPAScaleToZero=true"]
+    assert [node.role for node in config.nodes] == ["control-plane", "worker"]
+    for node in config.nodes:
+        assert node.labels == {"version": "1.10", "spot": "no", "010": ""}
+        assert [port.container_port for port in node.ports] == [80]
+
+
 @pytest.mark.parametrize(
     ("content", "message"),
     [
         ("", "unknown apiVersion"),
         ("[", "unable to decode config"),
-        ("a: &a [*a]", "an anchor contains itself"),
+        ("a: &a [*a]", "contains itself"),
         (
             "a0: &a0 {k: v}\n" + "".join(f"a{n + 1}: &a{n + 1} {{<<: [*a{n}, *a{n}]}}\n" for n in range(20)),
-            "aliases may add 1,000,000 values and characters",
+            "excessive aliasing",
         ),
+        # kind 0.31 rejects these four too.
+        (HEADER + "name: a\nname: b", 'line 4: mapping key "name" already defined'),
+        (HEADER + "nodes: [{extraPortMappings: [{containerPort: '80'}]}]", "containerPort must be a whole number"),
+        (HEADER + "networking: {disableDefaultCNI: 'false'}", "disableDefaultCNI must be true or false"),
+        (HEADER + "featureGates: {HPAScaleToZero: maybe}", "featureGates.HPAScaleToZero must be true or false"),
+        (HEADER + "nodes:\n\t- role: worker", "line 4: .*indent with spaces"),
         (HEADER + "nodez: []", "field nodez not found in type v1alpha4.Cluster"),
         (HEADER + "nodes: 3", "field nodes must be a list"),
         (HEADER + "nodes: [worker]", "must be a mapping"),

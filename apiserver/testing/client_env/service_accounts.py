@@ -35,6 +35,8 @@ async def build_account_kubeconfig(
     if not namespace or not name or "/" in name:
         raise ValueError(f"service_account {service_account!r}: expected NAMESPACE/NAME")
     review = await client.create("authorization.k8s.io/v1/subjectaccessreviews", _UNKNOWN_USER_ACCESS)
+    # Unlike `run`, this does not turn RBAC on. A client that the block builds from `kube.url` would stay an administrator,
+    # and the users of `kube.kubeconfig(user)` would lose their rights, even after the block.
     if review["status"]["allowed"]:
         raise RuntimeError(
             f"the cluster allows every request, so it would not enforce the RBAC rules of {service_account}; "

@@ -6,7 +6,8 @@ words        says where the word of a wait occurs, if it is neither a condition 
 neighbors    what any cluster knows beside the awaited object: near names, labels, and related problems
 waits        the message of a wait that has timed out
 container_logs  the last errors and lines of real processes
-report       the report about the cluster after a failed test
+report       the parts of the report after a failed test
 
-These modules add facts to the diagnosis (apiserver/diagnosis), which alone decides why an object is not ready.
+These modules add facts to the diagnosis (apiserver/diagnosis), which alone decides why an object is not ready. They get
+those facts as arguments, and do not import the backend.
 """

@@ -17,7 +17,7 @@ from kvcluster.virtual_time.wait_limits import WAIT_S
 
 if TYPE_CHECKING:
     from apiserver.nodes.simulated import DeviceHandle, NodeHandle
-    from apiserver.testing.local_backend.real_node import RealNodeHandle
+    from apiserver.testing.handles.real_node import RealNodeHandle
 
 
 # -- devices ------------------------------------------------------------------------------------------------------------

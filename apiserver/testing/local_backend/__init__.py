@@ -9,12 +9,12 @@ initial_objects  InitialObjects: the objects of the arguments `install` and `app
 commands         PlaneCommands: the kubectl-like commands for each control plane
 operators        Operators: the operators that run against the cluster
 log_followers    lets `write_log` wait until its lines have left the API server
-real_node        the handle of a real node
 pod_selection    rejects a selector of `kube.pods` that names an object
 reports          Reports: what the cluster has recorded for warnings and failure reports
+failure_report   reads the cluster for the report of a failed test
 snapshots        ClusterSnapshots: snapshots, the baseline, and the restore
 
-No collaborator knows the LocalBackend. Each gets the parts that it needs as arguments.
+No collaborator knows the LocalBackend. Each gets the parts that it needs as arguments. Only `failure_report` reads all of it.
 """
 
 from apiserver.testing.local_backend.backend import LocalBackend, add_extra_mounts, fail_unknown_outcomes

@@ -135,7 +135,7 @@ test-core:  ## Run `make test` in a copy of the checkout from which the applicat
 	$(MAKE) --directory build/core test
 
 # The compiled packages are installed there; the source stays as it is, so that an edit always counts in all other targets.
-fast: .check-python  ## Compile the packages with most of the work, and install all in build/fast (docs/installation.md)
+fast: .check-python  ## Compile the packages with most of the work, and install all in build/fast (docs/reference/compiled-build.md)
 	rm -rf build/fast build/lib.*  # what an earlier version has compiled would be installed, too
 	$(PYTHON) -m venv build/fast
 	KVCLUSTER_COMPILE=1 build/fast/bin/python -m pip wheel --quiet --disable-pip-version-check --no-deps --wheel-dir build/fast .

@@ -1,4 +1,7 @@
-"""Compiles the packages with most of the work, if KVCLUSTER_COMPILE=1 (docs/installation.md). Otherwise nothing is compiled."""
+"""Compiles the packages with most of the work, if KVCLUSTER_COMPILE=1. Otherwise nothing is compiled.
+
+docs/reference/compiled-build.md describes that build.
+"""
 
 import os
 import sys

@@ -6,6 +6,6 @@ from kvcluster import __version__
 
 
 def build_version() -> str:
-    """Returns "kvcluster VERSION", followed by " compiled" in the compiled build (docs/installation.md)."""
+    """Returns "kvcluster VERSION", followed by " compiled" in the compiled build (docs/reference/compiled-build.md)."""
     build = "" if __file__.endswith((".py", ".pyc")) else " compiled"  # setup.py compiles this module, too
     return f"kvcluster {__version__}{build}"

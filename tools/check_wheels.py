@@ -1,7 +1,7 @@
 """Checks that kvcluster installs without a compiler on every supported platform: `python tools/check_wheels.py`.
 
 For each platform and each version of Python, uv resolves the dependencies from wheels alone. Nothing is installed or run.
-`make dist` runs this check with the Python of an environment that has uv. docs/installation.md lists the same platforms.
+`make dist` runs this check with the Python of an environment that has uv. docs/reference/platforms.md lists the same platforms.
 """
 
 from __future__ import annotations

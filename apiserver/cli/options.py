@@ -85,7 +85,7 @@ class UpOptions(NamedTuple):
     devices: Annotated[
         tuple[str, ...],
         Flag(
-            "Devices of every simulated node: a preset such as h100, tpu or sriov (docs/simulated-nodes.md), or a file with "
+            "Devices of every simulated node: a preset such as h100, tpu or sriov (docs/gpus.md), or a file with "
             "ResourceSlices. Can be repeated.",
             metavar="PRESET|FILE",
         ),

@@ -1,7 +1,7 @@
 """The delays between a request and its effect: almost none by default, and those of Kubernetes with `delays="realistic"`.
 
 A fast cluster hides a missing wait. For example, a test that deletes a namespace and creates it again passes, although
-Kubernetes responds with 409 for five seconds. docs/delays.md has this table for users.
+Kubernetes responds with 409 for five seconds. docs/reference/pod-states.md has this table for users.
 
 All delays run on the cluster's clock. The measurements are five runs of tools/measure_delays.py against Kubernetes 1.34.3, on a
 busy machine. Where they vary, we take the slow end, so that a missing wait fails every time. The comments

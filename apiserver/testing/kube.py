@@ -233,7 +233,7 @@ class KubeCluster(ABC):
         """Applies the manifests of an operator, and provides what they expect of a cluster.
 
         A fake cluster issues cert-manager's certificates, ignores monitoring objects without a CRD, creates missing
-        namespaces, and applies webhooks last. It logs a note about what it has added or left out (docs/run-operator.md). To
+        namespaces, and applies webhooks last. It logs a note about what it has added or left out (docs/reference/install.md). To
         test that manifests are correct, use `apply`. On a real cluster, `install` only renders charts, and applies.
 
         Args:

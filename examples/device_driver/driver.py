@@ -4,7 +4,7 @@
     python driver.py NODE /var/lib/kubelet /var/run/cdi      of another cluster, as root
 
 The kubelet finds the driver by its socket, and calls it to prepare the pods' ResourceClaims.
-docs/simulated-nodes.md explains each step.
+docs/gpus.md explains each step.
 
 It needs `pip install grpcio-tools kubernetes`, and nothing of kvcluster.
 """

@@ -271,7 +271,9 @@ class ScenarioStep(Record):
 
 @dataclass(frozen=True, kw_only=True)
 class ScenarioResult(Record):
-    """The incidents of a watch test, and how the affected watchers recovered. docs/bench-file.md explains each metric.
+    """The incidents of a watch test, and how the affected watchers recovered.
+
+    docs/reference/load-test-incidents.md explains each metric.
 
     The catch-up times are None unless every watcher that was not cancelled has caught up, and at least one has. So a
     condition on them cannot pass by mistake.

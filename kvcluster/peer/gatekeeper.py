@@ -1,7 +1,7 @@
 """Carries out the decisions of identity.py: stores a member's identity, logs each mismatch once, and stops the member.
 
 The TCP transport and the simulator share this class. Each message names the members, the URL or the data directory, and what
-the administrator can do. docs/store-operations.md lists them.
+the administrator can do. docs/store-systemd.md lists them.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """HTTP/2 without gRPC: passes the events of each stream on to an object of the caller.
 
 The API server and its load tester use it. They cannot subclass Http2Handler and Http2Stream, because they are interpreted even
-where this package is compiled (docs/installation.md), and an interpreted class cannot inherit from a compiled one.
+where this package is compiled (docs/reference/compiled-build.md), and an interpreted class cannot inherit from a compiled one.
 """
 
 from __future__ import annotations

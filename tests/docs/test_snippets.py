@@ -89,7 +89,7 @@ def test_python_snippets_run(tmp_path: Path):
             cwd=tmp_path, env=environment, capture_output=True, text=True, timeout=WAIT_S, check=False,
         )  # fmt: skip
     assert run.returncode == 0, run.stderr
-    shown = "".join(OUTPUT.findall((ROOT / "docs/apiserver.md").read_text()))
+    shown = "".join(OUTPUT.findall((ROOT / "docs/apiserver-embedding.md").read_text()))
     assert shown and shown in run.stdout
 
 

@@ -1,4 +1,4 @@
-"""Annotations that control the simulation of a pod. docs/pod-rules.md lists all of them."""
+"""Annotations that control the simulation of a pod. docs/reference/annotations.md lists all of them."""
 
 from __future__ import annotations
 

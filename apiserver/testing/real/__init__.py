@@ -10,7 +10,7 @@
     session    applies the objects of `apply=` once, and decides which tests can run
     hooks      the pytest hooks that begin and end a run, also after SIGTERM
 
-docs/real-cluster.md has the rules.
+docs/reference/real-clusters.md has the rules.
 """
 
 from apiserver.testing.real.hooks import RunHooks

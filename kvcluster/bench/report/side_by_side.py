@@ -19,7 +19,7 @@ from kvcluster.harness.claims import Claim
 
 CPU = "cpu_us_per_op"
 RESOLUTION = 1.25
-"""The smallest ratio that counts as a difference. docs/bench-results.md has the ratios that equal servers gave."""
+"""The smallest ratio that counts as a difference. docs/reference/load-test-results.md has the ratios that equal servers gave."""
 MIN_CPU_S = 0.25
 """The CPU time that each server needs in a run. The system counts it in steps of 10 ms."""
 

@@ -1,6 +1,6 @@
 """The ledger of a cluster: the reasons why a test that has passed may not have tested its subject.
 
-docs/faults.md has the four cases. A fault that cannot act raises in the call that injects it, and a guess of the
+docs/reference/fault-rules.md has the four cases. A fault that cannot act raises in the call that injects it, and a guess of the
 simulation is a warning (checks.py). The ledger keeps the other two cases until they are checked:
 
     a fault that could act, but has not      expect_hit … settle      UnusedFaultError, when the fault ends

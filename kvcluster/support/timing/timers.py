@@ -76,7 +76,7 @@ def for_step(clock: TimerClock, duration_s: float) -> TimerClock:
     """Returns the clock for a wait of our own code, such as a pod's start, a batch or a retry.
 
     If the wait lasts at most BRIEF_S, it is a *brief step*, which a manual clock passes without an `advance`. Every other timer
-    is a deadline, however near it is (docs/virtual-time.md). Declare no wait that can repeat itself forever.
+    is a deadline, however near it is (docs/reference/clock.md). Declare no wait that can repeat itself forever.
 
     Args:
         clock: The clock of the component.

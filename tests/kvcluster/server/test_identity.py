@@ -1,4 +1,4 @@
-"""An administrator's mistake loses no write, and never stops the healthy members (docs/store-operations.md)."""
+"""An administrator's mistake loses no write, and never stops the healthy members (docs/store-systemd.md)."""
 
 from __future__ import annotations
 
@@ -114,7 +114,7 @@ class Administrator:
         return next(member.id for member in members if member.peer_urls == [self.urls[name]])
 
     async def replace(self, name: str, via: str) -> None:
-        """Takes the steps that the messages and docs/store-operations.md name."""
+        """Takes the steps that the messages and docs/store-systemd.md name."""
         client = self.servers[via].client()
         await client.get(b"waits for a leader")
         id = await self.find_id(name, via)

@@ -12,7 +12,7 @@ and its `Gatekeeper` (kvcluster/peer) decides on each connection. These guarante
 - After a needless --force-new-cluster, each former member stops as soon as it reaches the survivor.
 - After the correction, all members serve.
 
-Three cases are documented limits (docs/store-operations.md). Two are never generated: an older copy of a member's own
+Three cases are documented limits (docs/store-systemd.md). Two are never generated: an older copy of a member's own
 directory, and --force-new-cluster while the others cannot reach the survivor.
 The third, a quorum in which nobody has met the emptied member, is left out by `Site.may_lose_log`.
 

@@ -406,4 +406,5 @@ async def serve_control(socket: Path, control: Control) -> AsyncIterator[None]:
         yield
     finally:
         listener.close()
+        server.pre_shutdown()  # otherwise aiohttp waits for the next request of each idle connection
         await server.shutdown(0.2)

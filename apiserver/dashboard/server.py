@@ -59,6 +59,7 @@ class DashboardServer:
         if self._listener is not None:
             self._listener.close()
         if self._web is not None:
+            self._web.pre_shutdown()  # otherwise aiohttp waits for the next request of each idle connection
             await self._web.shutdown(SHUTDOWN_S)
 
     async def __aenter__(self) -> DashboardServer:

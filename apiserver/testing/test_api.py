@@ -305,4 +305,5 @@ async def serve_test_api(cluster: LocalBackend) -> AsyncIterator[str]:
         yield methods.address.url(listener.sockets[0].getsockname()[1])
     finally:
         listener.close()
+        server.pre_shutdown()  # otherwise aiohttp waits for the next request of each idle connection
         await server.shutdown(SHUTDOWN_S)

@@ -263,6 +263,17 @@ async def test_stopped_server_closes_connections_to_its_metrics_port(start: Star
     writer.close()
 
 
+async def test_a_stop_does_not_wait_for_an_idle_connection_of_the_gateway(
+    server: MemberServer, session: aiohttp.ClientSession, monkeypatch: pytest.MonkeyPatch
+):
+    monkeypatch.setattr("kvcluster.server.http.http_server.STOP_GRACE_S", 3600.0)  # longer than the test may take
+    async with session.post(f"{server.client_url}/v3/kv/put", json={"key": "YQ=="}) as response:
+        assert "header" in await response.json()
+    (transport,) = server.client_port.http.transports()  # the session keeps its connection
+    await server.stop()
+    assert transport.is_closing()
+
+
 _CHECK_IMPORTS = """
 import asyncio, sys, threading
 from kvcluster.config import ServerConfig

@@ -23,6 +23,8 @@ FINALIZER = "kubernetes"
 
 RETRY_S = 0.2
 """The first wait for content that is still terminating. It is short, because tests wait for their namespaces to go."""
+FAST_RETRY_S = RETRY_S / 16
+"""The same with `delays="fast"`, where the pods of a namespace are gone within milliseconds."""
 MAX_RETRY_S = 5.0
 """Each attempt lists the content again, so a stuck namespace is checked rarely. It goes up to this much after its content."""
 
@@ -69,7 +71,8 @@ class NamespaceController(ObjectController[api.Namespace]):
             return
         await self._update_conditions(cached, blockers)
         attempts = self._attempts[key] = self._attempts.get(key, 0) + 1
-        self.queue.add_after(key, backoff_s(attempts, RETRY_S, MAX_RETRY_S), is_brief=True)
+        first_s = RETRY_S if self._delays.namespace_deletion_s else FAST_RETRY_S
+        self.queue.add_after(key, backoff_s(attempts, first_s, MAX_RETRY_S), is_brief=True)
 
     async def _delete_content(self, namespace: str, resource: ServedResource, blockers: _Blockers) -> None:
         """Deletes all objects of one resource, and counts those that are still there afterward."""

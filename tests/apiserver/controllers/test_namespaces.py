@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from apiserver import LocalCluster
 from tests.apiserver.controllers.conftest import CONTAINERS
 from tests.helpers import builders
 
@@ -59,3 +60,14 @@ async def test_a_finalizer_delays_the_deletion_of_a_namespace_and_is_reported(wo
     assert any("example.com/hold in 1 resource instances" in condition["message"] for condition in conditions)
     await world.client.patch("configmaps", "held", {"metadata": {"finalizers": None}}, "team")
     await world.until(lambda: is_gone(world), step_s=0.5)
+
+
+def test_with_fast_delays_a_namespace_is_gone_right_after_its_pods():
+    with LocalCluster(time="manual") as kube:
+        kube.apply(
+            [{"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "team"}}, builders.pod(namespace="team")]
+        )
+        kube.wait("pod/p", "Ready", namespace="team")
+        began_s = kube.now_s()
+        kube.delete("namespace/team")
+        assert kube.now_s() - began_s < 0.1

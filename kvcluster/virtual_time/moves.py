@@ -3,7 +3,7 @@
     move = choose_move(Situation(mode="manual", now_s=0, real_s=0, brief_s=0.5, deadline_s=60))
     assert move == Skip(0.5, is_brief=True)
 
-`choose_move` keeps the promises of docs/virtual-time.md. It reads no clock and changes nothing. Names that end in `_s` are
+`choose_move` keeps the promises of docs/reference/clock.md. It reads no clock and changes nothing. Names that end in `_s` are
 monotonic times of the virtual clock, unless they contain `real`: those are times of the event loop. `inf` means "never".
 """
 
@@ -96,6 +96,7 @@ class Situation:
         is_parked: Whether an `advance` has ended, and nothing has asked for the pending brief steps since (parking.py).
         is_settling: Whether a `settle` is running that gives clients their time to react.
         horizon_s: Work that is due only at this time or later does not keep the running `settle` calls waiting.
+        awaits_deadlines: Whether a deadline before that time keeps them waiting, and not only a brief step.
         catch_up_s: Up to when a running `settle` skips in "real" mode too, because the clock is behind the real time.
         is_step_awaited: Whether a request cannot be served before a brief step ends. The request may come from a callee.
         awaits_observer: Whether work waits in real time for a client, as with `delays="observed"`.
@@ -120,6 +121,7 @@ class Situation:
     is_parked: bool = False
     is_settling: bool = False
     horizon_s: float = inf
+    awaits_deadlines: bool = True
     catch_up_s: float = -inf
     is_step_awaited: bool = False
     awaits_observer: bool = False
@@ -216,8 +218,8 @@ def choose_move(situation: Situation) -> Move:
         return Stay.ARRIVED if situation.target_s <= situation.now_s else Skip(situation.target_s, is_brief=True)
 
     if goal_s == inf:
-        is_work_pending = min(situation.brief_s, situation.deadline_s) < situation.horizon_s
-        if situation.mode == "real" and is_work_pending:
+        work_s = min(situation.brief_s, situation.deadline_s) if situation.awaits_deadlines else situation.brief_s
+        if situation.mode == "real" and work_s < situation.horizon_s:
             return Stay.RESTING
         # Promise 4: a client's reaction may bring new work, so `settle` waits for it as a jump does.
         if situation.is_settling and situation.real_s < situation.reaction_real_s:

@@ -1,4 +1,4 @@
-"""The start of a cluster skips the waits of its objects, and does not wait for work that is due later."""
+"""The start of a cluster skips the waits of its objects, and neither it nor `install` waits for work that is due later."""
 
 from __future__ import annotations
 
@@ -61,6 +61,14 @@ def test_the_wait_before_the_webhooks_of_install_is_skipped_too(long_settling):
     with LocalCluster(install=[build_slow_job("hook"), WEBHOOK], apply=build_slow_job("migrate")) as kube:
         assert [each["status"]["succeeded"] for each in kube.list("jobs")] == [1, 1]
         check_is_in_the_present(kube)
+
+
+def test_install_does_not_wait_for_the_retries_of_a_mount(long_settling):
+    mounting = {**container(), "volumeMounts": [{"name": "tls", "mountPath": "/tls"}]}
+    operator = pod(containers=[mounting], volumes=[{"name": "tls", "secret": {"secretName": "issued-later"}}])
+    with LocalCluster() as kube:
+        kube.install([operator, WEBHOOK])
+        assert "FailedMount" in [event["reason"] for event in kube.list("events")]
 
 
 def test_after_the_start_the_clock_skips_nothing(long_settling):

@@ -106,6 +106,8 @@ SETTLING = [
     row("and so does real work", "real", Stay.RESTING, is_settling=True, deadline_s=700, reaction_real_s=100.25),
     row("work beyond the horizon does not count", "real", Stay.SETTLED, deadline_s=115, horizon_s=102),
     row("work before it does", "real", Stay.RESTING, brief_s=101, deadline_s=115, horizon_s=102),
+    row("a settle may ignore deadlines", "real", Stay.SETTLED, deadline_s=100.5, awaits_deadlines=False),
+    row("but no brief step", "real", Stay.RESTING, brief_s=100.5, awaits_deadlines=False),
     row("a clock in the past skips to a step", "real", BRIEF, brief_s=100.5, horizon_s=102, catch_up_s=102),
     row("and to a deadline", "real", Skip(101.5), deadline_s=101.5, catch_up_s=102, are_sockets_quiet=False),
     row("but not beyond the present", "real", Skip(101), deadline_s=101.5, horizon_s=102, catch_up_s=101),

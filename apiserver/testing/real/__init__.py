@@ -7,6 +7,7 @@
     cleanup    deletes these objects, and finds what other runs have left
     commands   limits "all namespaces" to those of the test
     namespace  the backend of a `KubeCluster` on a real cluster
+    cluster    RealCluster and AsyncRealCluster, in which a method that needs the fake cluster skips the test
     session    applies the objects of `apply=` once, and decides which tests can run
     hooks      the pytest hooks that begin and end a run, also after SIGTERM
 

@@ -124,10 +124,11 @@ class Decider:
             refusal, warning = f"{route.destination.name} is down", str(verdict) if verdict.doubt else ""
             return Delivery(destination, facts.links[GATEWAY], port, refusal, warning=warning)
         node, link = route.destination.node, facts.links.get(address)
+        if link is not None and link.pod is not None:
+            # If the node has failed, the router drops the packets. The flow keeps a repeated SYN from getting another endpoint.
+            return Delivery(destination, link, port, _explain_refusal(link, port, protocol))
         if node and facts.has_node_failed(node):
             return Failure(destination, explain_failed_node(self._name_host(address), node), Reaction.HANG)
-        if link is not None and link.pod is not None:
-            return Delivery(destination, link, port, _explain_refusal(link, port, protocol))
         if route.destination.namespace:
             cause = (
                 f"{self._name_host(address)} is only simulated, so it has no ports; give it a process with the rule run"

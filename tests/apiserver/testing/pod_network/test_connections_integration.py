@@ -8,7 +8,7 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.sandbox.pod_link import NoLinkError
-from apiserver.testing.pod_network import flows, network
+from apiserver.testing.pod_network import decisions, flows, network
 from tests.apiserver.testing import replicas
 from tests.apiserver.testing.pod_network.pods import (
     HANG_S,
@@ -102,6 +102,18 @@ def test_a_failed_node_is_silent(kube):
     kube.node("node-0").fail()
     assert ask(kube, web, 8080, timeout_s=HANG_S) == "hangs"
     assert "pod/web is on the failed node node-0" in describe_failures(kube)
+
+
+def test_a_connection_keeps_its_endpoint_on_a_failed_node(kube, monkeypatch):
+    start_server(kube, "lost", app="web")
+    start_server(kube, "alive", app="web", node="node-1")
+    start_client(kube)
+    address = expose(kube)["spec"]["clusterIP"]
+    choices = iter([(kube.get(f"pod/{name}")["status"]["podIP"], 8080) for name in ("lost", "alive", "alive")])
+    monkeypatch.setattr(decisions.Decider, "_choose_endpoint", lambda *_: next(choices))
+    kube.node("node-0").fail()
+    assert ask(kube, address, timeout_s=1.5) == "hangs"  # the kernel repeats the SYN after a second
+    assert "pod/lost is on the failed node node-0" in describe_failures(kube)
 
 
 def test_one_port_of_a_client_may_serve_two_services_of_one_pod(kube):

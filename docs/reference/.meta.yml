@@ -1,0 +1,2 @@
+search:
+  boost: 0.5  # a guide comes before the rules on the same subject

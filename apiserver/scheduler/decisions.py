@@ -32,6 +32,7 @@ class Decision(NamedTuple):
         scores: For each plugin, the feasible nodes by their weighted score. None if the nodes were not scored.
         best: The nodes with the highest sum of scores, if the nodes were scored.
         chosen: The one among them that was chosen.
+        failure: Why the cycle ended without a result for any node, such as the error of a plugin. Otherwise "".
     """
 
     node: str
@@ -41,6 +42,7 @@ class Decision(NamedTuple):
     scores: Mapping[str, Mapping[int, NodeSet]] | None
     best: NodeSet
     chosen: NodeSet
+    failure: str = ""
 
     def explain(self) -> str:
         """Says which plugin has decided for the chosen node, and which filters have rejected other nodes."""
@@ -53,7 +55,7 @@ class Decision(NamedTuple):
 
     def explain_node(self, name: str) -> str:
         """Says which filter has rejected a node, or which scores have decided against it."""
-        if name == self.node:
+        if name == self.node or self.failure:
             return self.explain()
         if name not in self.names:
             return f"the cluster had no node {name} at that time"
@@ -82,7 +84,7 @@ class Decision(NamedTuple):
 
     def _explain_choice(self) -> list[str]:
         if not self.node:
-            return ["no node fits"]
+            return [self.failure or "no node fits"]
         if self.feasible.bit_count() == 1:
             return ["the only node that fits"]
         if self.scores is None:
@@ -121,6 +123,10 @@ class Decision(NamedTuple):
         return f"{self._name_first(nodes)} and {others} other {'node' if others == 1 else 'nodes'}"
 
 
+def build_failed_decision(failure: str) -> Decision:
+    return Decision(node="", names=(), feasible=0, rejected={}, scores=None, best=0, chosen=0, failure=failure)
+
+
 class DecisionLog:
     """The last decision for each pod, by its UID, within MAX_BYTES."""
 
@@ -141,6 +147,7 @@ class DecisionLog:
         scores = decision.scores or {}
         sets = 3 + len(decision.rejected) + sum(map(len, scores.values()))
         size_bytes = (3 + len(scores)) * PARTITION_BYTES + sets * (SET_BYTES + len(decision.names) // 8)
+        size_bytes += len(decision.failure)
         if decision.names is not self._last_names:  # decisions share them until a node is added or removed
             self._last_names = decision.names
             size_bytes += 8 * len(decision.names)

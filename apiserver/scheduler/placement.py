@@ -73,6 +73,8 @@ def build_placement(pod: api.Pod | Object, explanation: Explanation) -> Placemen
         reason = "another client has bound the pod"
     elif not node and not any(condition.get("reason") == "Unschedulable" for condition in conditions):
         reason = "the scheduler has not tried the pod yet"
+    elif not node:
+        reason = "the scheduler no longer remembers it"
     else:
         reason = (
             "the pod was created with a nodeName or bound by another client, or the scheduler no longer remembers it"

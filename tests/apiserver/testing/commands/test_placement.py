@@ -7,7 +7,7 @@ import json
 import pytest
 
 from apiserver import LocalCluster
-from apiserver.scheduler import SchedulerConfig, WeightedPlugin, simulate
+from apiserver.scheduler import Code, SchedulerConfig, Status, WeightedPlugin, simulate
 from tests.apiserver.cli import processes
 from tests.helpers.builders import node, pod
 
@@ -76,6 +76,35 @@ def test_a_placement_says_what_it_does_not_know(monkeypatch):
         kube.settle()
         assert kube.placement("pod/web-0").why.endswith("the scheduler no longer remembers it")
         assert kube.placement("pod/web-9").why == "the only node that fits"
+
+
+def test_a_placement_says_that_the_cluster_has_no_node():
+    with LocalCluster(nodes=0, time="manual") as kube:
+        kube.apply(pod("web"))
+        kube.settle()
+        assert str(kube.placement("pod/web")) == "pod default/web has no node: no nodes available to schedule pods"
+        assert kube.placement("pod/web", node="node-0").why == "no nodes available to schedule pods"
+
+
+class Inventory:
+    name = "Inventory"
+    status = Status(Code.UNSCHEDULABLE, "sold out")
+
+    def filter(self, state, pod, node):
+        return self.status
+
+
+def test_the_error_of_a_plugin_replaces_the_earlier_decision():
+    plugin = Inventory()
+    with LocalCluster(nodes=1, time="manual", scheduler=SchedulerConfig(plugins=[plugin])) as kube:
+        kube.apply(pod("web"))
+        kube.settle()
+        assert kube.placement("pod/web").why == "no node fits; Inventory rejected node-0"
+
+        plugin.status = Status(Code.ERROR, "the database is down")
+        kube.add_node("late")
+        kube.advance(15)
+        assert "the database is down" in kube.placement("pod/web").why
 
 
 @pytest.mark.parametrize(

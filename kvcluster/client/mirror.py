@@ -27,7 +27,14 @@ from kvcluster.client.errors import ClientClosedError
 from kvcluster.client.interface import Client, Watcher
 from kvcluster.client.keepalive import wait_stopped
 from kvcluster.client.mirrored_keys import Change, MirroredKeys, MirrorView
-from kvcluster.errors import CompactedError, FutureRevisionError, StoppedError, TransientError, WatchCanceledError
+from kvcluster.errors import (
+    CallTimeoutError,
+    CompactedError,
+    FutureRevisionError,
+    StoppedError,
+    TransientError,
+    WatchCanceledError,
+)
 from kvcluster.support.concurrency.lifecycle import finish
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.configuration.argument_types import checked
@@ -47,6 +54,8 @@ STALL_S = 5.0
 MIN_BACKOFF_S = 0.05
 MAX_BACKOFF_S = 1.0
 """The backoff after a failed list doubles up to this."""
+MAX_FAILED_LISTS = 5
+"""Entering and `sync` give up after this many failed lists. A store may answer reads, and yet serve no watch."""
 
 MIN_PAGE_KEYS = 64
 MAX_PAGE_KEYS = 16_384
@@ -86,6 +95,10 @@ class Mirror(MirrorView):
         self._lists_begun = 0
         self._current_list = 0
         """The number of the list on which the keys are based."""
+        self._failed_lists = 0
+        """How often the mirror has tried in vain to open a watch and list the keys."""
+        self._list_error: Exception | None = None
+        """The error of the latest of those attempts, unless its watch was merely interrupted."""
         self._confirmed_s = 0.0
         self._updated = asyncio.Event()
         """It is set and replaced at each update."""
@@ -102,6 +115,7 @@ class Mirror(MirrorView):
         self._tasks.start(self._fail_at_stop(), "server of a mirror")
         try:
             while not self._current_list:
+                self._check_lists(failed_before=0)
                 await self._wait_for_update()
         except BaseException:
             await self._end()
@@ -137,7 +151,7 @@ class Mirror(MirrorView):
         self._check_running()
         loop = asyncio.get_running_loop()
         started_s = loop.time()
-        lists_begun = self._lists_begun
+        lists_begun, failed_lists = self._lists_begun, self._failed_lists
         watcher, known_revision = self._watcher, self.revision
         target = await self._read_revision()
         if target < known_revision and watcher is self._watcher:  # a proxy has hidden the interruption by a restore
@@ -147,6 +161,7 @@ class Mirror(MirrorView):
         ask_s = moved_s
         while self._current_list <= lists_begun:  # a list that began later has all those writes
             self._check_running()
+            self._check_lists(failed_before=failed_lists)
             watcher, known_revision = self._watcher, self.revision
             if watcher is not None and watcher.was_interrupted:
                 await self._list_again()
@@ -203,6 +218,13 @@ class Mirror(MirrorView):
         if self._has_ended:
             raise ClientClosedError("the block of this mirror has ended")
 
+    def _check_lists(self, *, failed_before: int) -> None:
+        """Ends a wait during which too many lists have failed."""
+        if self._failed_lists - failed_before >= MAX_FAILED_LISTS:
+            reason = self._list_error or "its watch was interrupted"
+            message = f"the mirror of {self._key!r} cannot watch and list its keys: {reason}"
+            raise CallTimeoutError(message, may_be_applied=False) from self._list_error
+
     async def _wait_for_update(self) -> None:
         """Waits for the next update, the failure or the end. Raises if no more updates will come."""
         self._check_running()
@@ -230,7 +252,7 @@ class Mirror(MirrorView):
     async def _follow_lists(self) -> None:
         failures = 0
         while True:
-            previous_list = self._current_list
+            previous_list, list_error = self._current_list, None
             try:
                 await self._list_and_follow()
             except STORE_ERRORS as error:
@@ -239,7 +261,14 @@ class Mirror(MirrorView):
                     self._fail(error)
                     return
                 log.info("the mirror of %r lists again: %s", self._key, error)
-            failures = 1 if self._current_list != previous_list else failures + 1
+                list_error = error
+            if self._current_list != previous_list:
+                failures = 1
+            else:
+                failures += 1
+                self._failed_lists += 1
+                self._list_error = list_error
+                self._announce_update()
             await unpatched.sleep(backoff_s(failures, MIN_BACKOFF_S, MAX_BACKOFF_S))
 
     async def _list_and_follow(self) -> None:

@@ -154,6 +154,23 @@ def test_an_idle_mirror_stays_current_with_one_request_every_two_seconds():
     in_virtual_time(main())
 
 
+@pytest.mark.parametrize("error", [errors.NoLeaderError, errors.WatchCanceledError])
+def test_the_waits_of_a_mirror_end_if_the_store_answers_reads_and_serves_no_watch(error):
+    async def main():
+        async with open_store(1) as (cluster, client), client.mirror(b"") as mirror, asyncio.timeout(5 * PATIENCE_S):
+            async with await cluster.fail(error, method="Watch", times=10_000):
+                await cluster.member(0).restart()
+                await cluster.put("color", "blue")
+                with pytest.raises(TransientError, match="cannot watch and list"):
+                    await mirror.sync()
+                with pytest.raises(TransientError):
+                    await client.mirror(b"").__aenter__()
+            await mirror.sync()
+            assert mirror == {b"color": b"blue"}
+
+    in_virtual_time(main())
+
+
 def test_a_mirror_and_a_registration_outlast_an_outage_that_is_longer_than_the_ttl():
     async def main():
         async with open_store(1) as (cluster, client):

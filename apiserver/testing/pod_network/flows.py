@@ -22,6 +22,7 @@ class Flow:
         arrived: The ends as the server receives them.
         sequence: For TCP, the sequence number of the SYN, which tells a retransmission from a new connection.
         is_accepted: For TCP, whether the server has accepted the connection.
+        is_stuck: For TCP, whether a segment of the client has been lost at a failed node.
         closed_sides: For TCP, which sides have sent a FIN: 1 for the client, plus 2 for the server.
         used_s: For UDP, when the client last sent a datagram.
         changes: For UDP, the count of the changes of Services at that time.
@@ -34,6 +35,7 @@ class Flow:
         "closed_sides",
         "delivery",
         "is_accepted",
+        "is_stuck",
         "protocol",
         "sent",
         "sequence",
@@ -43,7 +45,7 @@ class Flow:
     def __init__(self, protocol: int, client: Link, delivery: Delivery, sent: Ends, arrived: Ends) -> None:
         self.protocol, self.client, self.delivery, self.sent, self.arrived = protocol, client, delivery, sent, arrived
         self.sequence = b""
-        self.is_accepted = False
+        self.is_accepted = self.is_stuck = False
         self.closed_sides = self.changes = 0
         self.used_s = 0.0
 

@@ -165,7 +165,10 @@ class Router:
         """Translates a frame in place, and sends it. Returns False if the receiver's node has failed."""
         flow, is_response, receiver, ends, checksum_change = leg
         if receiver.is_down:
-            if not is_response:
+            # The kernel repeats and closes a connection long after its client has opened a better one. That is no new attempt.
+            is_attempt = flow.protocol == UDP or not (flow.is_stuck or frame[FLAGS] & (FIN | RST))
+            if is_attempt and not is_response:
+                flow.is_stuck = True
                 self.record(flow.client, flow.delivery.destination, explain_failed_node(receiver.name, receiver.node))
             return False
         frame[ENDS:ENDS_END] = ends

@@ -2,6 +2,7 @@
 
 import os
 import socket
+import subprocess
 import threading
 
 import pytest
@@ -22,7 +23,7 @@ from tests.apiserver.testing.pod_network.pods import (
 )
 from tests.apiserver.testing.pod_network.pods import kube as kube
 from tests.helpers.builders import container, job, network_policy, peer, pod, service
-from tests.helpers.processes import find_binary
+from tests.helpers.processes import find_binary, kubectl_command
 from tests.helpers.waiting import WAIT_S
 
 
@@ -114,6 +115,30 @@ def test_a_connection_keeps_its_endpoint_on_a_failed_node(kube, monkeypatch):
     kube.node("node-0").fail()
     assert ask(kube, address, timeout_s=1.5) == "hangs"  # the kernel repeats the SYN after a second
     assert "pod/lost is on the failed node node-0" in describe_failures(kube)
+
+
+def test_an_abandoned_connection_to_a_failed_node_does_not_hide_a_later_success(kube):
+    start_server(kube, "lost", app="web")
+    start_client(kube)
+    expose(kube)
+    script = (
+        "import socket; kept = socket.create_connection(('web', 80)); print(flush=True)\n"
+        "input(); kept.send(b'x'); print(flush=True)\n"
+        "input(); kept.send(b'y'); kept.close()"
+    )
+    command = [*kubectl_command(kube.kubeconfig_path), "exec", "-i", "client", "--", PROGRAM[0], "-S", "-c", script]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as client:
+        client.stdout.readline()
+        kube.node("node-0").fail()
+        client.stdin.write(b"\n")
+        client.stdout.readline()
+        start_server(kube, "alive", app="web", node="node-1")
+        assert "pod/lost is on the failed node node-0" in describe_failures(kube)
+        kube.patch("pod/lost", {"metadata": {"labels": {"app": "other"}}})
+        kube.settle(timeout_s=WAIT_S)
+        assert ask(kube, "web").startswith("alive ")
+        client.communicate(b"\n", timeout=WAIT_S)
+    assert describe_failures(kube) == ""
 
 
 def test_one_port_of_a_client_may_serve_two_services_of_one_pod(kube):

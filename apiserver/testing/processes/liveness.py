@@ -22,7 +22,7 @@ class Liveness(NamedTuple):
     """The state of the liveness probe of one process.
 
     Attributes:
-        has_port_opened: Whether the process has ever accepted the probe's connection.
+        has_port_opened: Whether the process has ever accepted a probe at the port of this one.
         is_armed: Whether failures count. After a startup probe that cannot be called, they do only after a success.
         failures: How many probes in a row have failed, including those at a port that has never been open.
     """
@@ -34,7 +34,7 @@ class Liveness(NamedTuple):
 
 def record_liveness(state: Liveness, result: ProbeResult) -> Liveness:
     """Returns the state after a probe."""
-    if result.has_connected and not state.has_port_opened:
+    if (result.has_connected or result.was_port_open) and not state.has_port_opened:
         state = state._replace(has_port_opened=True, failures=0)
     if not result.failure:
         return state._replace(is_armed=True, failures=0)

@@ -49,6 +49,17 @@ def test_a_failing_liveness_probe_restarts_the_process(kube: LocalCluster):
     assert any(message.endswith("failed liveness probe, will be restarted") for message in messages)
 
 
+@pytest.mark.filterwarnings("error")
+def test_a_port_that_only_another_probe_has_seen_open_counts_for_the_liveness_probe(kube: LocalCluster):
+    serves_once = "import socket, time; socket.create_server(('', 8080)).accept(); time.sleep(1000)"
+    kube.pods(name="p").run([sys.executable, "-S", "-c", serves_once], times=1)
+    tcp = {"tcpSocket": {"port": 8080}, "periodSeconds": 1, "timeoutSeconds": 100}
+    main = container(startupProbe=tcp | {"failureThreshold": 600}, livenessProbe=tcp | {"failureThreshold": 1})
+    kube.apply(pod("p", containers=[main], restartPolicy="Never"))
+    kube.wait("pod/p", "Failed", timeout_s=WAIT_S)
+    assert any(event["message"].startswith("Liveness probe failed") for event in kube.events("pod/p"))
+
+
 def test_a_startup_probe_keeps_the_container_unready(kube: LocalCluster):
     serve(kube, startupProbe=probe("/started") | {"failureThreshold": 600})
     assert not kube.wait("pod/p", "Running", timeout_s=WAIT_S)["status"]["containerStatuses"][0]["ready"]

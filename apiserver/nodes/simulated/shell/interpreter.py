@@ -345,6 +345,7 @@ def _run_and_or(shell: Process, and_or: syntax.AndOr) -> None:
     for number, (operator, pipeline) in enumerate(and_or.pipelines, 1):
         if (operator == "&&" and shell.status) or (operator == "||" and not shell.status):
             continue
+        shell.earlier_guesses = shell.run.guess_count
         with _Testing(shell, is_tested=pipeline.is_negated or number < len(and_or.pipelines)):
             if len(pipeline.stages) == 1:
                 _run(shell, pipeline.stages[0])

@@ -94,6 +94,8 @@ def run_program(process: Process, words: list[str]) -> int:
         process.wait_until(inf)
     if name in _PROGRAMS and is_standard(words[0]):
         status = _PROGRAMS[name](process, words[1:])
+        if status and name in NETWORK_CLIENTS:  # No password helps, so `-a "$(cat /password)"` must not end a wait.
+            process.run.guess_count = process.earlier_guesses
         if status is not None:
             return status
     if name not in _SHORT_LIVED:

@@ -73,6 +73,8 @@ _GREP_FLAGS = re.compile(r"-[qsEFiwxov]+")
 _LITERAL_PATTERN = re.compile(r"""[\w \t"':=,/@-]+""", re.A)
 _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "\\": "\\"}
 _DATE_FORMAT = re.compile(r"\+(?:[^%\0\ud800-\udfff]|%[YmdHMSFTabeZz%s])*")
+_DECIMAL = re.compile(r"[-+]?[0-9]{1,18}")
+"""An operand of `test`. Unlike in arithmetic, a leading zero means nothing, as in curl's status 000."""
 _NUMERIC_TESTS = {
     "-eq": operator.eq,
     "-ne": operator.ne,
@@ -189,7 +191,7 @@ def _test(process: Process, arguments: list[str]) -> int | None:
         case [left, "==", right] if process.dialect in (Dialect.BASH, Dialect.BUSYBOX):
             is_true = left == right
         case [left, sign, right] if sign in _NUMERIC_TESTS:
-            if INTEGER.fullmatch(left) and INTEGER.fullmatch(right):
+            if _DECIMAL.fullmatch(left) and _DECIMAL.fullmatch(right):
                 is_true = _NUMERIC_TESTS[sign](int(left), int(right))
             elif all(re.fullmatch(r"\s*[-+]?[0-9]+\s*", number) for number in (left, right)):
                 return None

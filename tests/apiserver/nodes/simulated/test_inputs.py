@@ -155,6 +155,7 @@ CASES = {
     "curl --retry 3 --retry-connrefused -m5 empty": 7,
     "curl -s absent | grep version": 1,
     "[ $(curl -so /dev/null -w '%{http_code}' empty) != 000 ]": 1,
+    "while [ $(curl -so /dev/null -w '%{http_code}' absent) -ne 200 ]; do sleep 1; done": "running",
     "wget -qO- --timeout=2 empty:80": 1,
     "wget web:80": "assumed",
     "nc -zvw1 web 8080": 1,

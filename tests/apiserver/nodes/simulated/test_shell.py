@@ -260,7 +260,18 @@ def test_success_is_assumed_if_the_budget_ends_the_search():
 
 
 @pytest.mark.parametrize(
-    "expansion", [r"${x%\"}", r"${x//\"/}", r"${y:-\"}", """${x//'"'/}""", """${y:-'"'}""", r"${x//$'\''/}", '${x#"a"}']
+    "expansion",
+    [
+        r"${x%\"}",
+        r"${x//\"/}",
+        r"${y:-\"}",
+        """${x//'"'/}""",
+        """${y:-'"'}""",
+        r"${x//$'\''/}",
+        r"${x//\"/\'}",
+        r"${x%\'}",
+        '${x#"a"}',
+    ],
 )
 def test_a_quoted_expansion_may_contain_a_quotation_mark(expansion):
     assert predict(["bash", "-c", f'x=abc; echo "{expansion}"'], ENVIRONMENT).end.exit_code == 0

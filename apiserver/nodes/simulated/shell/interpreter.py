@@ -424,8 +424,12 @@ def _run(shell: Process, command: syntax.Command) -> None:
 
 def _run_if(shell: Process, command: syntax.If) -> None:
     for condition, body in command.branches:
-        with _Testing(shell):
-            _run_list(shell, condition)
+        outer_depth, shell.condition_depth = shell.condition_depth, shell.depth + 1
+        try:
+            with _Testing(shell):
+                _run_list(shell, condition)
+        finally:
+            shell.condition_depth = outer_depth
         if shell.status == 0:
             _run_list(shell, body)
             return

@@ -105,7 +105,7 @@ def run_program(process: Process, words: list[str]) -> int:
         receiver = process.run.receiver
         process.run.server_delays_trap = receiver is not None and bool(receiver.term_trap)
     process.write_unknown_output()
-    return process.run.guess_status(command)
+    return process.run.guess_status(command, is_condition=process.depth == process.condition_depth)
 
 
 def _reads_stdin(name: str, arguments: list[str]) -> bool:

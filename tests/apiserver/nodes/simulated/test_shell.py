@@ -229,6 +229,7 @@ GUARD = "if [ ! -f /cert ]; then exit 1; fi\n"
     [
         GUARD + GUARD.replace("cert", "key"),
         QUESTIONS + GUARD,
+        "if kubectl get secret old; then exit 1; elif command -v apk >/dev/null; then exit 2; fi",
         GUARD + QUESTIONS + "true",
         f"[ -f /lock ] && locked=1\n{QUESTIONS}exit $locked 0",
         'a=$(./a); b=$(./b); [ -z "$a" ] && exit 1; [ -z "$b" ] || exit 1',
@@ -246,6 +247,7 @@ def test_a_script_does_not_fail_if_its_conditions_can_turn_out_well(script):
     [
         "if [ -f /a ]; then exit 3; else exit 4; fi",
         f"{QUESTIONS}exit 3",
+        "if true; then ./migrate || exit 0; fi; exit 3",
         f"main() {{ {QUESTIONS}exit 3; }}; main",
         "until [ -f /ready ]; do sleep 1; done; exit 3",
     ],

@@ -25,7 +25,7 @@ _WORKLOADS = frozenset(
 _UID_LABELS = ("controller-uid", "batch.kubernetes.io/controller-uid")
 _GENERATED = {
     "Pod": (("spec", "nodeName"), ("spec", "ephemeralContainers")),
-    "Service": (("spec", "clusterIP"), ("spec", "clusterIPs")),
+    "Service": tuple(("spec", name) for name in ("clusterIPs", "ipFamilies", "ipFamilyPolicy", "healthCheckNodePort")),
     "Job": (
         ("spec", "selector"),
         *(("metadata", "labels", label) for label in _UID_LABELS),
@@ -37,6 +37,7 @@ _MISSING = re.compile(
     r"(?P<kind>secret|configmap|serviceaccount|persistentvolumeclaim|PriorityClass|RuntimeClass)"
     r'(?: "[^"]+" not found| with name \S+ was found)'
 )
+_NO_NODE = re.compile(r"nodes are available|node/\S+ does not exist")
 
 
 def restore_manifests(manifests: Sequence[Manifest]) -> list[Manifest]:
@@ -64,15 +65,23 @@ def excuse_omissions(findings: Sequence[Finding], manifests: Sequence[Manifest])
     dumped_kinds = {str(manifest.object["kind"]).lower() for manifest in manifests if _is_dumped(manifest.object)}
     excused = []
     for finding in findings:
-        missing = (
-            _MISSING.search(finding.message) if finding.is_mistake and _is_dumped(finding.manifest.object) else None
-        )
-        if missing and missing["kind"].lower() not in dumped_kinds:
-            message = f"{finding.message}; this output of `kubectl get` has no objects of that kind"
+        missing = ""
+        if finding.is_mistake and _is_dumped(finding.manifest.object):
+            missing = _find_missing_kind(finding.message)
+        if missing and missing not in dumped_kinds:
+            omitted = "nodes" if missing == "node" else "objects of that kind"
+            message = f"{finding.message}; this output of `kubectl get` has no {omitted}"
             excused.append(Finding("warning", finding.manifest, message, is_mistake=False, is_unknown=True))
         else:
             excused.append(finding)
     return excused
+
+
+def _find_missing_kind(message: str) -> str:
+    """Returns the lower-case kind of the object whose lack a message reports, or ""."""
+    if missing := _MISSING.search(message):
+        return missing["kind"].lower()
+    return "node" if _NO_NODE.search(message) else ""
 
 
 def _is_dumped(obj: Object) -> bool:
@@ -99,11 +108,17 @@ def _is_recreated(obj: Object, identities: set[tuple[str, ...]]) -> bool:
 
 
 def _without_generated_fields(obj: Object) -> Object:
-    is_chosen = find_field(obj, "spec.manualSelector") or find_field(obj, "spec.clusterIP") == "None"
-    if is_chosen or obj["apiVersion"] not in ("v1", "batch/v1"):
+    if find_field(obj, "spec.manualSelector") or obj["apiVersion"] not in ("v1", "batch/v1"):
         return obj
     obj = deepcopy(obj)
     for *parents, field in _GENERATED.get(str(obj["kind"]), ()):
         if isinstance(parent := find_field(obj, tuple(parents)), dict):
             parent.pop(field, None)
+    if obj["kind"] == "Service" and isinstance(spec := obj.get("spec"), dict):
+        if spec.get("clusterIP") != "None":
+            spec.pop("clusterIP", None)
+        ports = spec.get("ports")
+        for port in ports if isinstance(ports, list) else ():
+            if isinstance(port, dict):
+                port.pop("nodePort", None)  # the range differs among clusters
     return obj

@@ -133,3 +133,17 @@ def test_the_dump_of_a_healthy_cluster_is_accepted(check):
         dump = [obj for name in ("default", "shop") for each in resources for obj in kube.list(each, namespace=name)]
     code, output = check(*dump)
     assert code == 0 and output.count("warning:") == 1 and "has no objects of that kind" in output, output
+
+
+def test_a_dump_may_come_from_a_cluster_with_other_nodes_and_addresses(check):
+    web, exposed, headless = with_pods(serving("web", 80), nodeSelector={"pool": "large"}), service(80), service(80)
+    exposed["spec"] |= {"type": "NodePort", "clusterIP": "fd00::5", "ipFamilies": ["IPv6"]}
+    exposed["spec"]["ports"][0]["nodePort"] = 8080
+    headless["metadata"]["name"] = "all"
+    headless["spec"] |= {"clusterIP": "None", "clusterIPs": ["None"], "ipFamilies": ["IPv6"]}
+    assert check(web)[0] == 1
+    objects = (web, exposed, headless)
+    for number, obj in enumerate(objects):
+        obj["metadata"]["uid"] = f"uid-{number}"
+    code, output = check(*objects)
+    assert code == 0 and "`kubectl get` has no nodes" in output, output

@@ -10,6 +10,7 @@ from weakref import WeakKeyDictionary
 from apiserver.client import Object, key_of
 from apiserver.diagnosis.dependents import template_of
 from apiserver.diagnosis.kinds import (
+    CRD,
     CREATORS,
     NAMESPACE,
     NETWORK_POLICY,
@@ -23,6 +24,7 @@ from apiserver.diagnosis.known_objects import KnownObjects, is_custom
 from apiserver.diagnosis.named_services import find_named_services, list_texts
 from apiserver.diagnosis.verdicts import Obstacle, Severity
 from apiserver.objects import api
+from apiserver.objects.meta import find_field
 from apiserver.objects.semantics.network_policies import (
     API_SERVER,
     DNS_PORT,
@@ -67,12 +69,7 @@ class _Application:
         built_in = [(kind, obj) for kind, obj in known if not is_custom(obj)]
         namespaces = {obj["metadata"]["name"]: obj for kind, obj in built_in if is_kind(obj, kind, NAMESPACE)}
         self.policies = Policies([obj for kind, obj in built_in if is_kind(obj, kind, NETWORK_POLICY)], namespaces.get)
-        self.webhooks = [
-            webhook
-            for kind, obj in built_in
-            if kind in WEBHOOK_KINDS
-            for webhook in cast(Object, obj).get("webhooks") or ()
-        ]
+        self.webhooks = [webhook for kind, obj in built_in for webhook in _list_webhooks(kind, cast(Object, obj))]
         self.workloads: list[_Workload] = []
         for kind, obj in built_in:
             if kind not in (*CREATORS, POD.name) or known.is_managed(obj):
@@ -93,6 +90,15 @@ class _Application:
         """Returns the workloads that a peer covers. Cluster DNS counts as one."""
         parties = [*(workload.party for workload in self.workloads), self.policies.dns]
         return [party for party in parties if peer.matches(party)]
+
+
+def _list_webhooks(kind: str, obj: Object) -> list[Object]:
+    """Returns the admission webhooks of a configuration, or the conversion webhook of a CRD in the same form."""
+    if kind in WEBHOOK_KINDS:
+        return list(obj.get("webhooks") or ())
+    if kind == CRD.name and (webhook := find_field(obj, "spec.conversion.webhook")):
+        return [{**webhook, "name": f"that converts {obj['metadata']['name']}"}]
+    return []
 
 
 _applications: WeakKeyDictionary[KnownObjects, _Application] = WeakKeyDictionary()

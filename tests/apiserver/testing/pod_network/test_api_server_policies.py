@@ -3,6 +3,7 @@
 import pytest
 
 from apiserver import LocalCluster
+from tests.apiserver.diagnosis.test_verdicts import CRD
 from tests.helpers.builders import network_policy, peer, pod, service
 
 BOTH = [{"port": 443}, {"port": 6443}]
@@ -60,3 +61,12 @@ def test_why_warns_of_a_blocked_webhook(kube):
     assert "port 9443 of pod/manager, which serves the webhook check.example.com" in kube.why()
     kube.apply(network_policy("in", ingress=[{"ports": [{"port": 9443}]}]))
     assert "webhook" not in kube.why()
+
+
+def test_why_warns_of_a_blocked_conversion_webhook(kube):
+    kube.apply(service("manager", {"port": 443, "targetPort": 9443}, selector={"app": "manager"}))
+    called = {"service": {"name": "manager", "namespace": "default"}}
+    conversion = {"strategy": "Webhook", "webhook": {"clientConfig": called, "conversionReviewVersions": ["v1"]}}
+    kube.apply({**CRD, "spec": {**CRD["spec"], "conversion": conversion}})
+    kube.apply(network_policy("in", ingress=[]))
+    assert f"which serves the webhook that converts {CRD['metadata']['name']}" in kube.why()

@@ -102,7 +102,11 @@ def _find_hidden(home: Path, needed: Collection[Path], listings: dict[Path, list
             entries += _list_entries(path, listings)
         elif os.path.exists(path) if path.is_relative_to(home) else _is_own(path):
             yield path
-    yield from (_resolve(home / name) for name in TOKEN_PATHS if os.path.exists(home / name))
+    for token in (home / name for name in TOKEN_PATHS):
+        if os.path.exists(token):
+            yield _resolve(token)
+        if (directory := _resolve(token.parent)) not in public:
+            _list_entries(directory, listings)  # this seals it, because a login may create the token later
 
 
 def _resolve(path: str | Path) -> Path:

@@ -420,13 +420,14 @@ async def read(pods: Pods, container: str, script: str) -> str:
 
 
 async def test_workloads_read_no_hidden_entries_that_are_created_later(pods: Pods, shared: Path, monkeypatch):
-    for name in (".config/go", ".cache", "project"):
+    for name in (".config/go", ".cache", ".cargo/bin", "project"):
         (shared / name).mkdir(parents=True)
     monkeypatch.setenv("HOME", str(shared))
-    names = [".aws/credentials", ".netrc", ".config/gh/hosts.yml", ".cache/wheel", "project/code"]
+    secrets = [".aws/credentials", ".netrc", ".config/gh/hosts.yml", ".cargo/credentials.toml"]
+    names = [*secrets, ".cache/wheel", ".cargo/bin/tool", "project/code"]
     script = f"""
         echo ready; until ls {shared}/project | grep -q done; do sleep 0.05; done
-        cd {shared}; cat {" ".join(names)}; cd /.host{shared}; cat {" ".join(names[:3])}
+        cd {shared}; cat {" ".join(names)}; cd /.host{shared}; cat {" ".join(secrets)}
     """
     await pods.open()
     container = await pods.start(
@@ -437,7 +438,7 @@ async def test_workloads_read_no_hidden_entries_that_are_created_later(pods: Pod
         (shared / name).parent.mkdir(exist_ok=True)
         (shared / name).write_text(f"{name}\n")
     await pods.end(container)
-    assert [line.split()[-1] for line in pods.log()] == ["ready", ".cache/wheel", "project/code"]
+    assert [line.split()[-1] for line in pods.log()] == ["ready", ".cache/wheel", ".cargo/bin/tool", "project/code"]
 
 
 async def test_workloads_read_no_hidden_entries_of_the_home_directory(pods: Pods, shared: Path, monkeypatch):

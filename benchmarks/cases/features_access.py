@@ -33,7 +33,24 @@ CHECKS = (
 )
 PATCH = b64encode(b'[{"op": "add", "path": "/metadata/labels/webhook", "value": "admitted"}]').decode()
 NOUNS = ("a pod", "a ConfigMap with 2,000 keys")
-PLUGINS = ("a validating webhook", "a mutating webhook", "a validating policy", "20 validating policies")
+LABEL = "object.metadata.name == 'denied' ? string(1 / 0) : 'admitted'"
+"""The value that a mutating policy gives a label. For the name "denied", it fails, and so the policy denies the request."""
+MUTATIONS = {
+    "a mutating policy with an apply configuration": {
+        "patchType": "ApplyConfiguration",
+        "applyConfiguration": {"expression": f"Object{{metadata: Object.metadata{{labels: {{'webhook': {LABEL}}}}}}}"},
+    },
+    "a mutating policy with a JSON patch": {
+        "patchType": "JSONPatch",
+        "jsonPatch": {"expression": f"[JSONPatch{{op: 'add', path: '/metadata/labels/webhook', value: {LABEL}}}]"},
+    },
+}
+MUTATING_POLICY_FLAGS = (
+    "--feature-gates=MutatingAdmissionPolicy=true",
+    "--runtime-config=admissionregistration.k8s.io/v1beta1=true",
+)
+"""What Kubernetes 1.34 needs to serve mutating policies."""
+PLUGINS = ("a validating webhook", "a mutating webhook", "a validating policy", "20 validating policies", *MUTATIONS)
 ACCESS_TITLES = [
     "a get with a ServiceAccount's token",
     "a get with a token that is new to the server",
@@ -137,6 +154,13 @@ def build_plugins(url: str, bundle: str) -> Iterator[list[tuple[str, Object]]]:
             objects.append(("validatingadmissionpolicies", {"metadata": metadata, "spec": policy}))
             objects.append(("validatingadmissionpolicybindings", {"metadata": metadata, "spec": binding}))
         yield objects
+    for mutation in MUTATIONS.values():
+        metadata = {"name": "bench"}
+        policy = {"matchConstraints": {"resourceRules": [RULE]}, "reinvocationPolicy": "Never", "mutations": [mutation]}
+        yield [
+            ("mutatingadmissionpolicies", {"metadata": metadata, "spec": policy}),
+            ("mutatingadmissionpolicybindings", {"metadata": metadata, "spec": {"policyName": "bench"}}),
+        ]
 
 
 def measure_admission(admin: Connection, timer: Timer, url: str, bundle: str) -> None:
@@ -150,8 +174,9 @@ def measure_admission(admin: Connection, timer: Timer, url: str, bundle: str) ->
     config_map = {"metadata": {"name": "admitted", "labels": {"app": "bench"}}, "data": data}
     requests = ((PODS_PATH, json.loads(build_pod("admitted")), 30), (CONFIG_MAPS_PATH, config_map, 3))
     for plugin, objects in zip(PLUGINS, build_plugins(url, bundle), strict=True):
+        group = f"{ADMISSION}beta1" if plugin in MUTATIONS else ADMISSION
         for resource, obj in objects:
-            admin.send("POST", f"{ADMISSION}/{resource}", obj)
+            admin.send("POST", f"{group}/{resource}", obj)
         wait_for_outcome(admin, create_denied, is_allowed=False)
         for noun, (path, obj, repeats) in zip(NOUNS, requests, strict=True):
             create(path, obj)
@@ -159,7 +184,7 @@ def measure_admission(admin: Connection, timer: Timer, url: str, bundle: str) ->
             expect = b'"webhook":"admitted"' if "mutating" in plugin else b'"uid"'
             timer.run(title, repeats, partial(create, path, obj), expect)
         for resource, obj in objects:
-            admin.send("DELETE", f"{ADMISSION}/{resource}/{obj['metadata']['name']}")
+            admin.send("DELETE", f"{group}/{resource}/{obj['metadata']['name']}")
         wait_for_outcome(admin, create_denied, is_allowed=True)
 
 

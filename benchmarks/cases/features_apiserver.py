@@ -13,7 +13,7 @@ from urllib.parse import urlsplit
 
 from apiserver.client import load_kubeconfig
 from benchmarks.case import Case, Figures, Side
-from benchmarks.cases.features_access import ACCESS_TITLES, measure_access
+from benchmarks.cases.features_access import ACCESS_TITLES, MUTATING_POLICY_FLAGS, measure_access
 from benchmarks.cases.tail import (
     APPLY_PATCH,
     END_OF_WATCH_LIST,
@@ -183,7 +183,7 @@ class Requests:
 
 
 def measure(side: Side) -> Figures:
-    with start_control_plane(side) as plane:
+    with start_control_plane(side, *MUTATING_POLICY_FLAGS) as plane:
         kubeconfig = load_kubeconfig(plane.kubeconfig)
         https = HTTPSConnection(urlsplit(kubeconfig.server).netloc, timeout=TIMEOUT_S, context=kubeconfig.ssl_context)
         timer = Timer(plane.pids(), is_quick=side.is_quick)

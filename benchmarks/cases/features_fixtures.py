@@ -20,6 +20,9 @@ TITLES = [
     "`kube.events` of ten pods",
     "`kube.history` of ten pods",
     "`kube.can_connect`, ten times",
+    "`kube.placement` of ten pods",
+    "`kube.exec` in ten simulated pods",
+    "the dashboard's first picture",
     "`kube.dump`",
     "`kube.patch` by selector",
     "`kube.snapshot`",
@@ -38,9 +41,7 @@ def measure(side: Side) -> Figures:
     script = Path(__file__).with_name("features_fixtures_process.py")
     sizes = map(str, QUICK_SIZES if side.is_quick else SIZES)
     small, large = json.loads(subprocess.check_output([*python_with(side.packages), str(script), *sizes]))
-    return {title: large[title] for title in TITLES} | {
-        f"{title} growth": large[title] / small[title] for title in TITLES
-    }
+    return large | {f"{title} growth": large[title] / small[title] for title in large}
 
 
 CASE = Case(

@@ -9,6 +9,7 @@ import gc
 import json
 import sys
 import time
+import urllib.request
 from collections.abc import Callable
 from typing import Any
 
@@ -34,6 +35,14 @@ def measure_stateful_set(size: int, timed: Timed) -> None:
         timed("a StatefulSet, until its pods are ready", roll_out)
 
 
+def read_first_picture(dashboard_url: str, pods: int) -> None:
+    with urllib.request.urlopen(f"{dashboard_url}events") as events:
+        first = next(message for message in map(json.loads, events) if "objects" in message)
+    shown = {key for part in (first, *first["changes"]) for key in part["objects"] if key.startswith("Pod/")}
+    if len(shown) != pods:
+        raise RuntimeError(f"the dashboard shows {len(shown)} of {pods} pods")
+
+
 def measure_kube(size: int, timed: Timed) -> None:
     spec = {**POD_SPEC, "nodeSelector": {"pool": "web"}}
     pods = [
@@ -57,6 +66,15 @@ def measure_kube(size: int, timed: Timed) -> None:
         timed(
             "`kube.can_connect`, ten times", lambda: [kube.can_connect("pod/web-0", "pod/web-1", 80) for _ in range(10)]
         )
+        ten_pods = [f"pod/web-{number % size}" for number in range(10)]
+        if hasattr(kube, "placement"):  # the commit of `--before` may lack these methods
+            timed("`kube.placement` of ten pods", lambda: [kube.placement(pod, node="node-0") for pod in ten_pods])
+            timed(
+                "`kube.exec` in ten simulated pods",
+                lambda: [kube.exec(pod, ["true"]).check_returncode() for pod in ten_pods],
+            )
+        url = kube.dashboard(open_browser=False)
+        timed("the dashboard's first picture", lambda: read_first_picture(url, size))
         timed("`kube.dump`", lambda: kube.dump("pods"))
         timed(
             "`kube.patch` by selector",

@@ -1,6 +1,7 @@
 """The CPU time that `kvcluster bench watch` needs for an event, beside the time that etcd needs to send it.
 
 Both sides run the same load test against etcd. kvcluster's side reads the generator's CPU time, and the peer's side reads etcd's.
+Further rows, which only kvcluster's side has, show the cost and the precision of a comparison of two servers.
 """
 
 from __future__ import annotations
@@ -22,10 +23,37 @@ SHAPES = {
     "100 watchers on 100 streams, values of 200 KB": "--watchers=100 --streams=100 --rate=10 --val-size=200000",
 }
 """The flags of each load test."""
+RATES = (200, 2000)
+"""The puts per second, for each of two servers that the load tester compares."""
+EXIT_INCONCLUSIVE = 3
+
+
+def read_line(report: str, metric: str) -> list[float]:
+    """Returns a metric of the report that compares two servers: the value of each server, and the ratio."""
+    (line,) = [line for line in report.splitlines() if line.startswith(metric)]
+    return [float(cell.replace(",", "")) for cell in line.removeprefix(metric).split()[:3]]
+
+
+def measure_comparison(duration_s: float) -> Figures:
+    """Lets `kvcluster bench put` compare two equal servers. It writes no JSON then, so the figures come from its report."""
+    figures = {}
+    with etcd_server() as before, etcd_server() as after:
+        for rate in RATES:
+            command = [*python_with(ROOT), "-m", "kvcluster", "bench", "put", f"--rate={rate}", "--warm-up=0.3"]
+            command += [f"--endpoints=before={before.endpoint}", f"--endpoints=after={after.endpoint}"]
+            run = subprocess.run([*command, f"--duration={duration_s}"], stdout=subprocess.PIPE, text=True, check=False)
+            if run.returncode not in (0, EXIT_INCONCLUSIVE):
+                raise RuntimeError(f"the comparison of two servers exited with {run.returncode}")
+            first_cores, second_cores, _ = read_line(run.stdout, "generator CPU, of a core per worker")
+            figures[f"put {rate}"] = (first_cores + second_cores) / (2 * rate) * 1e6
+            *_, figures[f"ratio {rate}"] = read_line(run.stdout, "server CPU per operation (µs)")
+    return figures
 
 
 def measure(side: Side) -> Figures:
     figures = {}
+    if side.packages == ROOT:  # the commit of `--before` may be unable to compare
+        figures |= measure_comparison(1 if side.is_quick else 3)
     for shape, flags in SHAPES.items():
         with etcd_server() as etcd, tempfile.TemporaryDirectory() as directory:
             path = Path(directory, "result.json")
@@ -44,6 +72,13 @@ CASE = Case(
     "How many cores of etcd does one worker of the load tester keep up with?",
     measure,
     etcd_name,
-    rows=[Row(shape, f"the load tester's CPU time for an event: {shape}", "µs") for shape in SHAPES],
+    rows=[
+        *(Row(shape, f"the load tester's CPU time for an event: {shape}", "µs") for shape in SHAPES),
+        *(Row(f"put {rate}", f"its CPU time for a put, to two servers at {rate:,} per second", "µs") for rate in RATES),
+        *(
+            Row(f"ratio {rate}", f"the ratio that it reports for equal servers at {rate:,} per second", "×")
+            for rate in RATES
+        ),
+    ],
     pairs=2,
 )

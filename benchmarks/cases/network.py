@@ -1,4 +1,4 @@
-"""The network between two processes of the pod rule `run`, beside the same processes on real nodes.
+"""The network between two processes of the pod rule `run`, and from the test to them, beside the same on real nodes.
 
 The figures are wall times in the client, because a test waits for them. Each is the median of several rounds.
 """
@@ -47,10 +47,27 @@ print(json.dumps({
 }))
 """
 TEST = """
-import sys
+import json, socket, statistics, sys, time
 from apiserver import LocalCluster
 
 runtime, server, client, *sizes = sys.argv[1:]
+connections, transfers = map(int, sizes)
+
+def measure_ms(rounds, operation, *arguments):
+    times_ms = []
+    for _ in range(rounds):
+        began_s = time.perf_counter()
+        operation(*arguments)
+        times_ms.append((time.perf_counter() - began_s) * 1e3)
+    return statistics.median(times_ms)
+
+def send(port, message):
+    with socket.create_connection(("127.0.0.1", port)) as connection:
+        connection.sendall(message)
+        assert connection.recv(1) == b"!"
+
+def read_by_exec(size):
+    assert len(kube.exec("pod/web", ["head", "-c", str(size), "/dev/zero"]).stdout) == size
 
 def start(kube, name, arguments, restart_policy, **fields):
     command = [sys.executable, "-I", "-S", "-c", *arguments]
@@ -65,7 +82,14 @@ with LocalCluster(runtime=runtime) as kube:
     start(kube, "web", [server], "Always")
     start(kube, "client", [client, *sizes], "Never")
     kube.wait("pod/client", "Succeeded", timeout_s=600)
-    print(kube.logs("pod/client"))
+    figures = json.loads(kube.logs("pod/client"))
+    if hasattr(kube, "port_forward"):  # the commit of `--before` may lack these methods
+        with kube.port_forward("service/web", 80) as port:
+            figures["forward"] = measure_ms(connections // 10 + 1, send, port, b"?")
+            figures["forward-large"] = measure_ms(transfers, send, port, bytes(20 << 20) + b"?")
+        figures["exec"] = measure_ms(2 * transfers, read_by_exec, 1)
+        figures["exec-large"] = measure_ms(transfers, read_by_exec, 5 << 20)
+    print(json.dumps(figures))
 """
 
 
@@ -86,5 +110,9 @@ CASE = Case(
         Row("address", "a connection between two processes, to the address of a Service", "ms"),
         Row("name", "a connection between two processes, to the name of a Service", "ms"),
         Row("transfer", "200 MiB between two processes", "ms"),
+        Row("forward", "a connection from the test to a process, by `kube.port_forward`", "ms"),
+        Row("forward-large", "20 MiB from the test to a process, by `kube.port_forward`", "ms"),
+        Row("exec", "`kube.exec` beside a process, with one byte of output", "ms"),
+        Row("exec-large", "`kube.exec` beside a process, with 5 MiB of output", "ms"),
     ],
 )

@@ -15,6 +15,7 @@ from benchmarks.control_planes import find_binary, kubernetes, kubernetes_name, 
 from benchmarks.envtest_binaries import Environment
 from benchmarks.meters import cpu_s
 from benchmarks.servers import (
+    disk_dir,
     etcd_binary,
     etcd_name,
     exited_children_cpu_s,
@@ -25,6 +26,9 @@ from benchmarks.servers import (
     rss_mb,
     start_store,
 )
+from kvcluster.client import PutOp, sync
+
+STORED_KEYS, TXN_KEYS = 20_000, 100
 
 
 def write_scripts(command: str, packages: Path, home: Path) -> Path:
@@ -43,17 +47,36 @@ def pss_mb(pids: Collection[int]) -> float:
     return kibibytes * 1024 / 1e6
 
 
-def measure_up_cpu_s(packages: Path) -> float:
-    """Returns the CPU time of `kvcluster up` and of all processes that it starts, until the command has exited."""
+def measure_up(packages: Path, state_dir: Path, *flags: str, new_keys: int = 0) -> tuple[float, float]:
+    """Runs `kvcluster up`, writes keys of 1 KB, and runs `kvcluster down`.
+
+    Returns:
+        The wall time of `up`, and the CPU time of that command and of all processes that it starts, until it has exited.
+    """
+    command, flag = [*python_with(packages), "-m", "kvcluster"], f"--state-dir={state_dir}"
+    before_s, began_s = exited_children_cpu_s(), time.perf_counter()
+    subprocess.run([*command, "up", "--base-port=0", *flags, flag], check=True, stdout=subprocess.DEVNULL)
+    try:
+        wall_s = time.perf_counter() - began_s
+        members = json.loads((state_dir / "cluster.json").read_text())["members"]
+        times_s = wall_s, exited_children_cpu_s() - before_s + cpu_s(member["pid"] for member in members)
+        with sync.connect(members[0]["client_url"]) as client:
+            for first in range(0, new_keys, TXN_KEYS):
+                client.txn(success=[PutOp(b"%d" % (first + number), os.urandom(1000)) for number in range(TXN_KEYS)])
+        return times_s
+    finally:
+        subprocess.run([*command, "down", flag], check=True, stdout=subprocess.DEVNULL)
+
+
+def measure_ups(packages: Path, keys: int) -> Figures:
+    figures = {}
     with memory_dir() as state_dir:
-        command, flag = [*python_with(packages), "-m", "kvcluster"], f"--state-dir={state_dir}"
-        before_s = exited_children_cpu_s()
-        subprocess.run([*command, "up", "--base-port=0", "--in-memory", flag], check=True, stdout=subprocess.DEVNULL)
-        try:
-            members = json.loads((state_dir / "cluster.json").read_text())["members"]
-            return exited_children_cpu_s() - before_s + cpu_s(member["pid"] for member in members)
-        finally:
-            subprocess.run([*command, "down", flag], check=True, stdout=subprocess.DEVNULL)
+        _, figures["up-cpu"] = measure_up(packages, state_dir, "--in-memory")
+    with disk_dir() as state_dir, disk_dir() as data_dir:
+        flag = f"--data-dir={data_dir}"
+        figures["up-disk"], figures["up-disk-cpu"] = measure_up(packages, state_dir, flag, new_keys=keys)
+        figures["up-large"], figures["up-large-cpu"] = measure_up(packages, state_dir, flag)
+    return figures
 
 
 def measure_store(side: Side) -> Figures:
@@ -65,9 +88,9 @@ def measure_store(side: Side) -> Figures:
             if members == 3:
                 figures["cpu"] = cpu_s(store.pids)
                 figures["memory"] = pss_mb(store.pids)
-    # etcd has no such command, so its figure is that of its three members.
-    figures["up-cpu"] = figures["cpu"] if side.packages is None else measure_up_cpu_s(side.packages)
-    return figures
+    if side.packages is None:  # etcd has no such command, so its figure is that of its three members
+        return figures | {"up-cpu": figures["cpu"]}
+    return figures | measure_ups(side.packages, TXN_KEYS if side.is_quick else STORED_KEYS)
 
 
 def measure_envtest(side: Side) -> Figures:
@@ -136,6 +159,10 @@ CASES = [
             Row("cpu", "CPU time of three members until /health", "s"),
             Row("memory", "memory (PSS) of three new members", "MB"),
             Row("up-cpu", "CPU time of `kvcluster up`, with its members", "s"),
+            Row("up-disk", "`kvcluster up` with its data on a disk", "s"),
+            Row("up-disk-cpu", "CPU time of that command, with its members", "s"),
+            Row("up-large", f"`kvcluster up` with {STORED_KEYS:,} keys of 1 KB on that disk", "s"),
+            Row("up-large-cpu", "CPU time of that command, with its members", "s"),
         ],
         pairs=5,  # etcd waits for a random election timeout
     ),

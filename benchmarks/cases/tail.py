@@ -24,7 +24,7 @@ import aiohttp
 from apiserver.client import Kubeconfig, load_kubeconfig
 from apiserver.objects.protobuf import V2_MEDIA_TYPE
 from benchmarks.case import Case, Figures, Row, Side
-from benchmarks.control_planes import ControlPlane, kubernetes, kubernetes_version, start_api_server
+from benchmarks.control_planes import SECURE_FLAGS, ControlPlane, kubernetes, kubernetes_version, serve
 from benchmarks.servers import kvcluster_server
 from kvcluster.client import connect
 
@@ -274,11 +274,11 @@ async def run_neighbors(plane: ControlPlane, pods: int, crds: int, interval_s: f
     return probe.figures
 
 
-def start_control_plane(side: Side) -> AbstractContextManager[ControlPlane]:
+def start_control_plane(side: Side, *flags: str) -> AbstractContextManager[ControlPlane]:
     """Starts an API server. Both have our store, so that only the API servers differ."""
     if side.packages is None:
-        return kubernetes("--feature-gates=WatchList=true", only_api=True, start_store=kvcluster_server)
-    return start_api_server(side.packages)
+        return kubernetes("--feature-gates=WatchList=true", *flags, only_api=True, start_store=kvcluster_server)
+    return serve(*SECURE_FLAGS, *flags, packages=side.packages)
 
 
 def measure(side: Side) -> Figures:

@@ -19,7 +19,7 @@ from apiserver.server import Listener
 from apiserver.testing.pod_network.attempts import Attempts
 from apiserver.testing.pod_network.decisions import API_PORT, RELAY_PORT
 from apiserver.testing.pod_network.links import Link
-from apiserver.testing.pod_network.lookups import explain_lookup, list_spellings, read_question
+from apiserver.testing.pod_network.lookups import AAAA, explain_lookup, list_spellings, read_question
 from apiserver.testing.pod_network.packets import TCP, pack_ends
 from apiserver.testing.pod_network.router import Router
 from kvcluster.support.concurrency.tasks import Tasks
@@ -59,8 +59,10 @@ class Gateway:
         cleanup.callback((await serve_connections(relay_listener, self._relay, "relay to a routed Service")).close)
 
     def _record_lookup(self, address: str, response: bytes) -> None:
-        client, queried = self._links.get(address), read_question(response)
-        if client is None or queried.endswith(".arpa"):
+        client = self._links.get(address)
+        queried, query_type = read_question(response)
+        # A program that tries IPv6 first also asks for the names in /etc/hosts, and then finds their IPv4 address there.
+        if client is None or query_type == AAAA or queried.endswith(".arpa"):
             return
         spellings = list_spellings(queried, client.searches)
         # All queries of one lookup belong to the name under which its first query has failed.

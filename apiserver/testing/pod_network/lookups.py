@@ -12,17 +12,19 @@ from apiserver.objects.semantics.dns_records import list_records
 from apiserver.objects.semantics.routing import View, find_service
 from apiserver.testing.pod_network.links import name_object
 
+AAAA = 28
+"""The type of a query for an IPv6 address."""
 _HEADER_BYTES = 12
 _MAX_ALIASES = 8
 
 
-def read_question(message: bytes) -> str:
-    """Returns the name in a valid DNS message, in lower case and without the final dot. Format: RFC 1035, section 4.1."""
+def read_question(message: bytes) -> tuple[str, int]:
+    """Returns the lower-case name without its final dot, and the type, of a valid DNS message (RFC 1035, section 4.1)."""
     labels, offset = [], _HEADER_BYTES
     while 0 < (size := message[offset]) < 64:
         labels.append(message[offset + 1 : offset + 1 + size])
         offset += 1 + size
-    return b".".join(labels).decode("ascii", "replace").lower()
+    return b".".join(labels).decode("ascii", "replace").lower(), int.from_bytes(message[offset + 1 : offset + 3])
 
 
 def list_spellings(queried: str, searches: Sequence[str]) -> list[str]:

@@ -78,6 +78,12 @@ def test_each_failure_looks_as_in_kubernetes_and_has_its_cause_in_the_report(kub
     assert "wbe" not in describe_failures(kube) and "service/empty:80: " not in describe_failures(kube)
 
 
+def test_a_name_in_the_hosts_file_is_no_failed_lookup(kube):
+    start_client(kube, hostAliases=[{"ip": "192.0.2.1", "hostnames": ["alias"]}])
+    assert kube.exec("client", ["getent", "hosts", "client", "alias"], timeout_s=WAIT_S).returncode == 0
+    assert describe_failures(kube) == ""
+
+
 def test_policies_apply_to_each_new_connection(kube):
     start_server(kube)
     start_client(kube, dnsConfig={"options": [{"name": "timeout", "value": "1"}, {"name": "attempts", "value": "1"}]})

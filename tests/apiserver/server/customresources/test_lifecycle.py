@@ -88,6 +88,27 @@ async def test_the_removal_of_a_crd_spares_its_successor(api: Api, monkeypatch: 
     assert (await api.get(f"{CRDS}/widgets.ex.io"))["status"] == successor["status"]
 
 
+async def test_a_deleted_crd_notices_soon_that_the_finalizers_of_its_objects_are_gone(api: Api, monkeypatch):
+    is_blocked, is_done = asyncio.Event(), asyncio.Event()
+    delete_remaining = custom_resources.CrdController._delete_remaining
+
+    async def attempt(*arguments: object) -> bool:
+        is_empty = await delete_remaining(*arguments)
+        (is_done if is_empty else is_blocked).set()
+        return is_empty
+
+    monkeypatch.setattr(custom_resources, "RETRY_S", 3600.0)  # longer than the test may take
+    monkeypatch.setattr(custom_resources.CrdController, "_delete_remaining", attempt)
+    await api.declare(make_crd())
+    await api.create(WIDGETS, widget("held"))
+    await api.patch(f"{WIDGETS}/held", {"metadata": {"finalizers": ["ex.io/hold"]}})
+    await api.call("DELETE", f"{CRDS}/widgets.ex.io")
+    await asyncio.wait_for(is_blocked.wait(), WAIT_S)
+
+    await api.patch(f"{WIDGETS}/held", {"metadata": {"finalizers": None}})
+    await asyncio.wait_for(is_done.wait(), WAIT_S)
+
+
 async def test_a_deleted_crd_waits_for_its_objects_after_a_change_of_its_spec(api: Api, monkeypatch):
     delete_remaining = custom_resources.CrdController._delete_remaining
     results: asyncio.Queue[bool] = asyncio.Queue()

@@ -2,7 +2,7 @@
 
     a new connection       `getaddrinfo` rejects a server's host name, and `connect` its IP address, as in pytest-socket
     an open connection     it is shut down when the block begins, so its client needs a new one
-    a child process        child_guard.py
+    a child process        child_guard.py, and fork_server.py for the workers of `multiprocessing`
 
 own_clusters.py says which clusters those are. docs/connecting-clients.md lists what the guard does not cover.
 """
@@ -18,6 +18,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from typing import Any
 
 from apiserver.testing.client_env.child_guard import guard_exec, guard_popen, guard_system
+from apiserver.testing.client_env.fork_server import update_later_workers
 from apiserver.testing.client_env.own_clusters import Isolation, active, build_address, is_forbidden, resolve
 
 _patches = ExitStack()
@@ -55,11 +56,13 @@ def _guarding(block: Isolation) -> Iterator[None]:
                 _patch(os, name, guard_exec)
             _patch(os, "system", guard_system)
         active.append(block)
+        update_later_workers(block.variables)
     try:
         yield
     finally:
         with _lock:
             active.remove(block)
+            update_later_workers(block.variables)
             if not active:
                 _patches.close()
 

@@ -130,6 +130,32 @@ def test_a_command_that_names_the_own_kubeconfig_is_rejected(own, command):
         subprocess.run(command, cwd=home, check=True)
 
 
+WORKERS = """
+import multiprocessing, os
+
+def read_in_worker():
+    with multiprocessing.get_context("forkserver").Pool(1) as pool:
+        return pool.apply(os.getenv, ["KUBECONFIG"])
+
+def test_before():
+    assert not STARTS_EARLY or read_in_worker() is None
+
+@pytest.mark.parametrize("number", [1, 2])
+def test_with_a_cluster(kube, number):
+    assert read_in_worker() == str(kube.kubeconfig_path)
+
+def test_after():
+    assert read_in_worker() is None
+"""
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("starts_early", [True, False])
+def test_the_workers_of_a_fork_server_get_the_cluster_of_their_test(own, tmp_path, starts_early):
+    report = run_pytest(tmp_path, f"STARTS_EARLY = {starts_early}{WORKERS}", "-p", "no:randomly")
+    assert "4 passed in" in report and "failed" not in report, report
+
+
 @pytest.mark.integration
 def test_the_session_isolates_unmarked_tests_and_their_reports_say_so(own, tmp_path):
     report = run_pytest(tmp_path, f"PORT = {own.getsockname()[1]}{SESSION}", "-p", "no:randomly")

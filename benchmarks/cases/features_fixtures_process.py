@@ -69,10 +69,9 @@ def measure_kube(size: int, timed: Timed) -> None:
         ten_pods = [f"pod/web-{number % size}" for number in range(10)]
         if hasattr(kube, "placement"):  # the commit of `--before` may lack these methods
             timed("`kube.placement` of ten pods", lambda: [kube.placement(pod, node="node-0") for pod in ten_pods])
-            timed(
-                "`kube.exec` in ten simulated pods",
-                lambda: [kube.exec(pod, ["true"]).check_returncode() for pod in ten_pods],
-            )
+            runs = timed("`kube.exec` in ten simulated pods", lambda: [kube.exec(pod, ["true"]) for pod in ten_pods])
+            for run in runs:
+                run.check_returncode()
         url = kube.dashboard(open_browser=False)
         timed("the dashboard's first picture", lambda: read_first_picture(url, size))
         timed("`kube.dump`", lambda: kube.dump("pods"))

@@ -51,7 +51,7 @@ def measure_comparison(duration_s: float) -> Figures:
 
 
 def measure(side: Side) -> Figures:
-    figures = {}
+    figures: Figures = {}
     if side.packages == ROOT:  # the commit of `--before` may be unable to compare
         figures |= measure_comparison(1 if side.is_quick else 3)
     for shape, flags in SHAPES.items():

@@ -321,6 +321,10 @@ class SimulatedNodes:
         """Returns the names of the nodes that have failed or whose Node does not exist."""
         return tuple(name for name in self._nodes if self.find(name) is None)
 
+    def list_present(self) -> list[SimulatedNode]:
+        """Returns the nodes that were not removed, even those that have failed."""
+        return [node for node in self._nodes.values() if node.present]
+
     def list_working(self) -> list[str]:
         """Returns the names of the nodes that `find_down` leaves out."""
         return [name for name in self._nodes if self.find(name) is not None]
@@ -344,7 +348,7 @@ class SimulatedNodes:
         """Returns the node, even if it has failed. Raises ValueError if the fleet has no such node."""
         node = self.find_present(name)
         if node is None:
-            names = [known.name for known in self._nodes.values() if known.present]
+            names = [known.name for known in self.list_present()]
             raise ValueError(f"{name!r} is not a simulated node; available nodes: {join_first(names, MAX_NAMED)}")
         return node
 

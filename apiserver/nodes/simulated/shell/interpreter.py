@@ -37,7 +37,7 @@ from apiserver.nodes.simulated.shell.process import (
     Sigterm,
     Turns,
 )
-from apiserver.nodes.simulated.shell.programs import is_standard, run_program
+from apiserver.nodes.simulated.shell.programs import NUMERIC_TESTS, is_standard, run_program
 from apiserver.nodes.simulated.shell.surroundings import value_at
 from apiserver.nodes.simulated.shell.syntax import NAME, InvalidSyntaxError, Parser, UnsupportedError
 
@@ -410,6 +410,10 @@ def _run(shell: Process, command: syntax.Command) -> None:
             case syntax.Redirected(inner, redirections):
                 with _redirected(shell, redirections):
                     _run(shell, inner)
+            case syntax.Comparison():
+                is_true = _compare(shell, command) if shell.dialect is Dialect.BASH else None
+                shell.status = shell.run.guess_status(command.text) if is_true is None else int(not is_true)
+                _check_errexit(shell)
             case syntax.BashCommand(text):
                 if not text.startswith("[["):  # It may assign to its variables.
                     shell.forget_variables_in(text)
@@ -420,6 +424,23 @@ def _run(shell: Process, command: syntax.Command) -> None:
         _check_errexit(shell)
     finally:
         shell.depth -= 1
+
+
+def _compare(shell: Process, command: syntax.Comparison) -> bool | None:
+    """Evaluates a comparison of bash. None means that its result is unknown."""
+    expander = Expander(shell, _substitute)
+    left = expander.text(command.left)
+    if command.operator in NUMERIC_TESTS:
+        right = expander.text(command.right)
+        # The operands are arithmetic expressions, in which 010 is octal. curl's status 000 is zero in any base.
+        if not all(operand == "000" or INTEGER.fullmatch(operand) for operand in (left, right)):
+            return None
+        return bool(NUMERIC_TESTS[command.operator](int(left), int(right)))
+    pattern = expander.pattern(command.right)
+    # Here, unlike in `case`, the value of a variable may be an extended pattern such as @(a|b).
+    if UNKNOWN in left or UNKNOWN in pattern or "(" in pattern or not patterns.is_understood(pattern):
+        return None
+    return patterns.matches(left, pattern, shell.run.budget) != (command.operator == "!=")
 
 
 def _run_if(shell: Process, command: syntax.If) -> None:

@@ -75,7 +75,7 @@ _ESCAPES = {"n": "\n", "t": "\t", "r": "\r", "\\": "\\"}
 _DATE_FORMAT = re.compile(r"\+(?:[^%\0\ud800-\udfff]|%[YmdHMSFTabeZz%s])*")
 _DECIMAL = re.compile(r"[-+]?[0-9]{1,18}")
 """An operand of `test`. Unlike in arithmetic, a leading zero means nothing, as in curl's status 000."""
-_NUMERIC_TESTS = {
+NUMERIC_TESTS = {
     "-eq": operator.eq,
     "-ne": operator.ne,
     "-lt": operator.lt,
@@ -190,9 +190,9 @@ def _test(process: Process, arguments: list[str]) -> int | None:
             is_true = (left == right) == (sign == "=")
         case [left, "==", right] if process.dialect in (Dialect.BASH, Dialect.BUSYBOX):
             is_true = left == right
-        case [left, sign, right] if sign in _NUMERIC_TESTS:
+        case [left, sign, right] if sign in NUMERIC_TESTS:
             if _DECIMAL.fullmatch(left) and _DECIMAL.fullmatch(right):
-                is_true = _NUMERIC_TESTS[sign](int(left), int(right))
+                is_true = NUMERIC_TESTS[sign](int(left), int(right))
             elif all(re.fullmatch(r"\s*[-+]?[0-9]+\s*", number) for number in (left, right)):
                 return None
             else:
@@ -201,7 +201,7 @@ def _test(process: Process, arguments: list[str]) -> int | None:
         case ["!", *rest] if len(rest) <= 3:
             status = _test(process, rest)
             return 1 - status if status in (0, 1) else status
-        case [sign, _] if sign in ("=", "!=", *_NUMERIC_TESTS):  # An unquoted variable was empty.
+        case [sign, _] if sign in ("=", "!=", *NUMERIC_TESTS):  # An unquoted variable was empty.
             process.write(f"test: {sign}: unexpected operator\n", STDERR)
             return 2
         case _:

@@ -160,6 +160,7 @@ CASES = {
     "curl -s absent | grep version": 1,
     "[ $(curl -so /dev/null -w '%{http_code}' empty) != 000 ]": 1,
     "while [ $(curl -so /dev/null -w '%{http_code}' absent) -ne 200 ]; do sleep 1; done": "running",
+    "bash -c 'while [[ $(curl -so /dev/null -w %{http_code} absent) != 200 ]]; do sleep 1; done'": "running",
     "wget -qO- --timeout=2 empty:80": 1,
     "wget web:80": "assumed",
     "nc -zvw1 web 8080": 1,
@@ -228,9 +229,9 @@ def test_a_wait_for_a_name_with_a_namespace_ends_with_its_service(cluster: Local
 
 
 def test_a_namespace_does_not_hide_a_public_host_or_an_endpoint(shop: LocalCluster) -> None:
-    for name in ("dev", "headless"):
+    for name in ("dev", "consul", "headless"):
         create(shop, "Namespace", name)
-    run(shop, "unhidden", "curl go.dev && curl web-0.headless")
+    run(shop, "unhidden", "curl go.dev && curl db.service.consul && curl web-0.headless")
     shop.advance(1)
     assert outcome_of(shop, "unhidden") == "assumed"
 

@@ -107,6 +107,22 @@ def test_patterns_match_as_in_dash():
         assert (result.assumptions, stdout_of(result)) == ([], run_dash(script)[1])
 
 
+def test_a_single_comparison_in_double_brackets_is_that_of_bash():
+    texts = product(("$empty", "$two", "ab", '"$(echo ab)"'), ("==", "=", "!="), ("a*", "'a*'", '""', "$two", "$star"))
+    numbers = product(("000", "$n", "200"), ("-eq", "-ne", "-lt", "-ge"), ("0", "200"))
+    lines = [f"[[ {' '.join(words)} ]]; echo $?" for words in (*texts, *numbers)]
+    script = "\n".join(["empty= two='a b' star='*' n=7", *lines])
+    result = shell.run_command(["bash", "-c", script], ENVIRONMENT, shell.Input())
+    assert (result.assumptions, stdout_of(result)) == ([], subprocess.check_output(["bash", "-c", script], text=True))
+
+
+@pytest.mark.parametrize("condition", ["010 -eq 8", "a == b || a == a", "a =~ b", "a == @(a|b)", "$(./read) == a"])
+def test_other_conditions_in_double_brackets_are_unknown(condition):
+    result = shell.run_command(["bash", "-c", f"[[ {condition} ]]"], ENVIRONMENT, shell.Input())
+    assert result.exit_code == 0
+    assert any("[[" in assumption for assumption in result.assumptions)
+
+
 def test_arithmetic_is_that_of_dash():
     random = Random(0)
 

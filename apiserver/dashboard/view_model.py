@@ -97,9 +97,13 @@ class ViewModel:
     def observe(self, circumstances: Circumstances) -> dict[str, Item | None]:
         """Applies the passing of time, and the stops and starts of nodes. Returns the updated items, like `apply`."""
         before, after = self.circumstances.stopped, circumstances.stopped
+        # A virtual clock can be behind the host's time, with which the model starts. Any crash may then be recent again.
+        is_earlier = circumstances.now_s < self.circumstances.now_s
         self.circumstances = circumstances
         nodes = [name for name in {**before, **after} if before.get(name) != after.get(name)]
         pods = list(self.crashing)
+        if is_earlier:
+            pods += [key for key in self.objects.get("Pod", {}) if self.items[f"Pod/{key}"]["restarts"]]
         if nodes:
             pods += [key for key, pod in self.objects.get("Pod", {}).items() if pod["spec"].get("nodeName") in nodes]
         updated: dict[str, Item | None] = {}

@@ -7,7 +7,10 @@ from collections import defaultdict
 from pathlib import Path
 from typing import Any
 
+from apiserver.dashboard.states import CRASHING, Circumstances
 from apiserver.dashboard.view_model import WATCHED, ViewModel, read_columns
+from apiserver.objects.meta import parse_time
+from tests.helpers.builders import container, pod
 
 GOLDEN = Path(__file__).parents[1] / "objects/kinds/testdata/golden_defaults.json"
 
@@ -23,3 +26,13 @@ def test_objects_of_a_real_server_have_a_place():
     scene = ViewModel(present)
     assert {"Pod", "Node", "Deployment"} <= {key.partition("/")[0] for key in scene.items}
     assert all(item["state"] == "Pending" for key, item in scene.items.items() if key.startswith("Pod/"))
+
+
+def test_a_crash_is_recent_on_a_manual_clock_however_late_the_dashboard_opens(kube):
+    kube.apply(pod("web", containers=[container(command=["sh", "-c", "sleep 20; exit 3"])]))
+    kube.wait("pod/web", "Ready")
+    kube.advance(seconds=35)
+    restarted = kube.wait("pod/web", "Ready")
+    now_s = parse_time(restarted["status"]["containerStatuses"][0]["state"]["running"]["startedAt"]) + 5
+    model = ViewModel({"Pod": [restarted]}, now_s=now_s + 3600)
+    assert model.observe(Circumstances(now_s, {}))["Pod/default/web"]["state"] == CRASHING

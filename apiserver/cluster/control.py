@@ -253,10 +253,21 @@ class LocalControl(Control):
         else:
             await NodeControl(self._find_nodes()).change(name, verb)
 
-    async def apply_to_node(self, name: str, verb: str) -> None:
-        """Like `apply`, but the name means a node even if a store member or another component has it too."""
-        await NodeControl(self._find_nodes()).change(name, verb)
-        self._record(name, verb)
+    def list_stopped(self) -> dict[str, str]:
+        """Asks the nodes too, because a test stops and starts them through their handles."""
+        from apiserver.nodes.simulated import Fleet  # noqa: PLC0415 - API server processes need no nodes
+
+        stopped, nodes = dict(super().list_stopped()), self._find_nodes()
+        for name, is_running in ({} if nodes is None else nodes.list_nodes()).items():
+            if name in COMPONENTS:
+                continue
+            if not is_running:
+                stopped.setdefault(name, "kill")
+            elif (
+                isinstance(nodes, Fleet) or stopped.get(name) == "kill"
+            ):  # a real node runs while its kubelet is paused
+                stopped.pop(name, None)
+        return stopped
 
 
 class NodeControl(Control):

@@ -40,7 +40,7 @@ from aiohttp import web
 from apiserver.cluster.snapshots import ClusterSnapshot
 from apiserver.diagnosis.history import IncompleteHistory
 from apiserver.errors import ORDINARY_ERRORS, StatusError
-from apiserver.nodes.simulated import NodeHandle, PodRule
+from apiserver.nodes.simulated import PodRule
 from apiserver.protocols.capability_url import HOST, CapabilityUrl
 from apiserver.protocols.method_calls import ApiMethod, call_method
 from apiserver.server.fault_injection import LoggedRequest
@@ -177,12 +177,7 @@ class ApiHandler:
             case ["rules", id, name]:
                 methods = _methods(self._rule(id))
             case ["nodes", node, name]:
-                control = self._cluster.planes.current.control
-                methods = _methods(self._cluster.fleet.node(node)) | {
-                    "fail": ApiMethod(NodeHandle.fail, partial(control.apply_to_node, node, "kill")),
-                    "recover": ApiMethod(NodeHandle.recover, partial(control.apply_to_node, node, "start")),
-                    "reboot": ApiMethod(NodeHandle.reboot, partial(self._reboot, node)),
-                }
+                methods = _methods(self._cluster.fleet.node(node))
             case ["nodes", node, device, name]:
                 methods = _methods(self._cluster.fleet.node(node).device(device))
             case ["pods", name]:
@@ -196,15 +191,6 @@ class ApiHandler:
         if name not in methods:
             raise LookupError(f"there is no method {name!r}; there are: {', '.join(methods)}")
         return methods[name]
-
-    async def _reboot(self, node: str, **arguments: Any) -> None:
-        """Also tells the control API, which would otherwise still list a node that had failed as killed."""
-        try:
-            await self._cluster.fleet.node(node).reboot(**arguments)
-        except TimeoutError:  # The node is up, although it has not reported that.
-            await self._cluster.planes.current.control.apply_to_node(node, "start")
-            raise
-        await self._cluster.planes.current.control.apply_to_node(node, "start")
 
     def _rule(self, id: str) -> FaultRule[Any] | PodRule:
         if id not in self._rules:

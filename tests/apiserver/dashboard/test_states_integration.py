@@ -169,6 +169,17 @@ def test_the_details_of_a_pod_on_a_killed_node_agree_with_the_picture(page, kube
     page.locator("button.pod.ready").wait_for()
 
 
+def test_a_node_that_a_test_stops_and_starts_has_that_state(page, kube):
+    kube.apply(pod("web", nodeName="node-1"))
+    kube.wait("pod/web", "Ready")
+    act(page, "node-1", "Kill")
+    button(page, "pod web, node killed").wait_for()
+    kube.node("node-1").recover()
+    button(page, "pod web, Running").wait_for()
+    kube.node("node-1").fail()
+    button(page, "pod web, node killed").wait_for()
+
+
 def test_the_question_says_that_data_is_lost(page, kube):
     kube.apply([BANK, pvc("disk"), service("web")])
     question = page.get_by_role("alertdialog")

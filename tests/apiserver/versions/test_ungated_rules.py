@@ -77,6 +77,10 @@ CHANGES = {
         36, "provisioner: Forbidden", 'provisioner: Invalid value: "b": field is immutable',
         f"{STORAGE}/storageclasses", named(provisioner="a"), {"provisioner": "b"},
     ),
+    "StorageClass with empty parameters, applied again": Change(
+        36, "parameters: Forbidden", ACCEPTED,
+        f"{STORAGE}/storageclasses", named(provisioner="a", parameters={}), {"parameters": {}},
+    ),
     "providerID": Change(
         37, "may not change providerID", "field cannot be cleared once set",
         "/api/v1/nodes", node("a", providerID="a"), {"spec": {"providerID": None}},

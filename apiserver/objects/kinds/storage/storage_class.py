@@ -69,7 +69,8 @@ def _validate_update(storage_class: api.StorageClass, old: api.StorageClass) -> 
     for field in ("parameters", "provisioner", "reclaimPolicy"):
         now, before = storage_class.get(field), old.get(field)
         if is_enabled("StorageClassFieldsImmutable"):
-            yield from unchanged(now, field, before)
+            if (now or None) != (before or None):  # Unlike the older rule, this one takes `parameters: {}` for none.
+                yield from unchanged(now, field, before)
         else:
             yield from forbid_change(now, field, before, f"updates to {field} are forbidden.")
     yield from unchanged(storage_class.get("volumeBindingMode"), "volumeBindingMode", old.get("volumeBindingMode"))

@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import Mapping
 
 from apiserver.client import AnyObject, Object, is_deleting, is_mirror, key_of
+from apiserver.diagnosis.conventions import STARTING_PHASES
+from apiserver.diagnosis.known_objects import is_custom
 from apiserver.diagnosis.readiness import WAITING, describe_unready_state
 from apiserver.diagnosis.verdicts import Problem, Severity
 from apiserver.objects.meta import parse_time
@@ -32,6 +34,9 @@ def find_end_of_start(problem: Problem, objects: Mapping[str, Mapping[str, Objec
         is_waiting = WAITING.fullmatch(obstacle.reason) or obstacle.reason in WAITING_REASONS
         is_held = obstacle.reason == "SchedulingGated"
         return min(map(_find_deadline, pods)) if is_waiting and not is_held else 0.0
+    if is_custom(source):
+        is_waiting = obstacle.reason == "StaleStatus" or obstacle.summary.lower() in (*STARTING_PHASES, "reconciling")
+        return _find_last_change(source, "f:spec") + START_S if is_waiting and not is_deleting(source) else 0.0
     # No pod is to blame: a workload's controller has yet to create the pods, or to count them.
     for kind in REPLICATED:
         if objects.get(kind, {}).get(key_of(source)) is source and not is_deleting(source):
@@ -61,8 +66,12 @@ def _read_min_ready_s(workload: AnyObject) -> float:
     return float(workload["spec"].get("minReadySeconds", 0))
 
 
-def _find_last_change(obj: AnyObject) -> float:
-    """Returns when an object or its status was last written. A write to `scale` has no time, but the status follows."""
+def _find_last_change(obj: AnyObject, field: str = "") -> float:
+    """Returns when an object or its status was last written. A write to `scale` has no time, but the status follows.
+
+    With a `field` such as "f:spec", only the writes of its managers count.
+    """
     metadata = obj["metadata"]
-    times = [entry["time"] for entry in metadata.get("managedFields") or () if entry.get("time")]
+    entries = [each for each in metadata.get("managedFields") or () if not field or field in each.get("fieldsV1", ())]
+    times = [entry["time"] for entry in entries if entry.get("time")]
     return max(map(parse_time, [metadata["creationTimestamp"], *times]))

@@ -38,7 +38,8 @@ REQUIRED_CONDITIONS = ("Accepted", "ResolvedRefs", "Synced")
 """Conditions that prevent readiness if they are False, but do not prove it."""
 FAILURE_CONDITIONS = ("Failed", "Degraded", "Error", "Denied", "Dangling")
 READY_PHASES = ("ready", "running", "active", "available", "bound", "healthy", "succeeded", "complete", "completed")
-UNREADY_PHASES = ("pending", "creating", "provisioning", "initializing", "progressing", "degraded", "error", "failed")
+STARTING_PHASES = ("pending", "creating", "provisioning", "initializing", "progressing")
+UNREADY_PHASES = (*STARTING_PHASES, "degraded", "error", "failed")
 NO_REPORT = "no controller has reported on it"
 
 

@@ -141,6 +141,19 @@ def test_a_pod_is_a_problem_only_after_its_time_to_start(page, kube):
     expect(problems(page)).to_have_text(["deployment/web", "pod/broken"])
 
 
+def test_a_custom_resource_is_a_problem_only_after_its_time_to_start(page, kube):
+    kube.apply(CACHES)
+    for name, status in (
+        ("a-new", {"phase": "Provisioning"}),
+        ("b-stale", {"observedGeneration": 0}),
+        ("c-broken", {"phase": "Failed"}),
+    ):
+        kube.apply({"apiVersion": "example.com/v1", "kind": "Cache", "metadata": {"name": name}, "status": status})
+    expect(problems(page)).to_have_text(["cache/c-broken"])
+    kube.advance(seconds=40)
+    expect(problems(page)).to_have_count(3)
+
+
 def test_the_search_has_the_state_of_the_picture_and_the_pods_of_the_control_plane(page, kube):
     mirror = {"annotations": {"kubernetes.io/config.mirror": "1"}}
     kube.apply(pod("sleepy", readinessGates=NEVER_READY))

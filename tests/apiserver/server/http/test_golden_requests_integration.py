@@ -2,7 +2,8 @@
 
 testdata/golden_requests.jsonl.gz has one request a line: [method, path, body, status, warnings, result]. They are dry runs, so
 their order does not matter. `zcat` shows them. The responses are those of 1.36.2. golden_requests_1.34.jsonl.gz and
-golden_requests_1.37.jsonl.gz have those of 1.34.3 and 1.37.0 that differ: [number of the request, status, warnings, result].
+golden_requests_1.37.jsonl.gz have those that differ in 1.34.3, and in 1.37.0-rc.1 with nine more commits:
+[number of the request, status, warnings, result].
 """
 
 from __future__ import annotations
@@ -33,6 +34,13 @@ ACCEPTED = {
     "570-571": "an empty list is dropped before validation",
 }
 """{numbers of requests: why their responses may differ}"""
+ACCEPTED_IN_1_37 = {
+    "315-316 330 1043-1045": "the causes are in another order, and some are worded differently",
+    "334 341-342 365-366": "a cause is repeated another number of times",
+    "510-511 514-515 519-520 757-758 801 889-890": "a cause is worded differently",
+    "802 845": "a request with both `exactly` and `firstAvailable` also gets the errors inside these fields",
+}
+"""The further differences from 1.37. Both servers reject each of these objects with status 422."""
 
 EXISTING = (
     ("/api/v1/namespaces", {"metadata": {"name": "d1"}}),
@@ -65,8 +73,9 @@ async def test_responses_to_recorded_requests_equal_those_of_kube_apiserver(vers
     if version != "1.36":
         for number, *response in load(RECORDED.with_name(f"golden_requests_{version}.jsonl.gz")):
             recorded[number - 1][3:] = response
+    reasons = ACCEPTED | ACCEPTED_IN_1_37 if version == "1.37" else ACCEPTED
     async with serve(ApiServerConfig(version=version)) as http:
-        await replay(http, recorded, {number for text in ACCEPTED for number in numbers(text)})
+        await replay(http, recorded, {number for text in reasons for number in numbers(text)})
 
 
 async def replay(http: Http, recorded: list[list[Any]], accepted: set[int]) -> None:

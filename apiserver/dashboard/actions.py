@@ -14,6 +14,7 @@ from apiserver.client import Client, Object, controller_of, is_deleting, split_k
 from apiserver.dashboard.status import STOPPABLE, State, find_member, find_node_state, read_state
 from apiserver.dashboard.view_model import WATCHED, find_parent
 from apiserver.diagnosis.changes import query_server
+from apiserver.diagnosis.known_objects import WORKLOADS
 from apiserver.diagnosis.verdicts import name_of
 from apiserver.errors import bad_request, ignoring
 from apiserver.objects.meta import decode_json, encode, find_field
@@ -107,7 +108,9 @@ async def find_object_actions(client: Client, kind: str, obj: Object) -> list[Da
 def _describe_loss(kind: str, obj: Object) -> str:
     if kind == "StatefulSet" and find_field(obj, "spec.persistentVolumeClaimRetentionPolicy.whenDeleted") == "Delete":
         return "Its pods and their PersistentVolumeClaims are deleted too, so the data on their volumes is lost."
-    return LOSSES.get(kind, "The objects that it owns, such as pods, are deleted too.")
+    if kind in LOSSES:
+        return LOSSES[kind]
+    return "Its pods are deleted too." if kind in WORKLOADS else "Any objects that it owns are deleted too."
 
 
 async def explain_scaling(client: Client, kind: str, obj: Object) -> str:

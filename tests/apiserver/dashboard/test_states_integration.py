@@ -199,6 +199,7 @@ def test_the_question_says_that_data_is_lost(page, kube):
     for reference, has_data in (("pvc/disk", True), ("service/web", False), ("namespace/bank", True)):
         button(open_object(page, reference), "Delete").click()
         assert ("is lost" in question.inner_text()) == has_data
+        assert "pods" not in question.inner_text()  # those of a Service stay
         button(question, "Delete").click()
         page.get_by_text(f"/{reference.partition('/')[2]}").filter(has_text="Done: kubectl delete").wait_for()
         close(page)

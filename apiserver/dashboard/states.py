@@ -10,7 +10,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from apiserver.client import AnyObject, Object, is_finished, is_mirror, is_ready
-from apiserver.diagnosis.conventions import explain_by_convention
+from apiserver.diagnosis.conventions import READY_PHASES, explain_by_convention, read_phase
 from apiserver.diagnosis.crashes import Crash, find_crash
 from apiserver.diagnosis.readiness import classify_pod
 from apiserver.diagnosis.verdicts import Severity
@@ -105,7 +105,8 @@ def describe_custom_resource(obj: Object) -> tuple[str, bool]:
     """Returns the state that a custom resource reports, and whether it is ready."""
     obstacle = explain_by_convention(obj, is_custom=True)
     if obstacle is None:
-        return "Ready", True
+        phase = read_phase(obj)
+        return phase if phase.lower() in READY_PHASES else "Ready", True
     if obstacle.severity is Severity.UNKNOWN:
         return obstacle.explanation if obj.get("status") else "no status", False
     return obstacle.summary, False

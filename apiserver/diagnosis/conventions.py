@@ -64,6 +64,12 @@ def explain_by_convention(obj: KubeObject, *, is_custom: bool) -> Obstacle | Non
     return None if readiness else _explain_without_conditions(obj, is_custom=is_custom)
 
 
+def read_phase(obj: KubeObject) -> str:
+    """Returns the one word in which an object reports its state, such as "Running"; "" if it has none."""
+    status = status_of(obj)
+    return str(status.get("phase") or status.get("state") or "")
+
+
 def _match(obj: KubeObject, names: tuple[str, ...]) -> list[Object]:
     return [condition for name in names if (condition := match_condition(obj, name))]
 
@@ -86,7 +92,7 @@ def _explain_condition(obj: KubeObject, summary: str, condition: Object) -> Obst
 def _explain_without_conditions(obj: KubeObject, *, is_custom: bool) -> Obstacle | None:
     """Evaluates an object that has no readiness condition."""
     status = status_of(obj)
-    phase = str(status.get("phase") or status.get("state") or "")
+    phase = read_phase(obj)
     message = str(status.get("message") or "")
     if phase.lower() in UNREADY_PHASES:
         return Obstacle(phase, message, obj)

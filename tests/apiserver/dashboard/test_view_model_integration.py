@@ -7,7 +7,7 @@ from collections import defaultdict
 from pathlib import Path
 from typing import Any
 
-from apiserver.dashboard.states import CRASHING, Circumstances
+from apiserver.dashboard.states import CRASHING, Circumstances, describe_custom_resource
 from apiserver.dashboard.view_model import WATCHED, ViewModel, read_columns
 from apiserver.objects.meta import parse_time
 from tests.helpers.builders import container, pod
@@ -36,3 +36,9 @@ def test_a_crash_is_recent_on_a_manual_clock_however_late_the_dashboard_opens(ku
     now_s = parse_time(restarted["status"]["containerStatuses"][0]["state"]["running"]["startedAt"]) + 5
     model = ViewModel({"Pod": [restarted]}, now_s=now_s + 3600)
     assert model.observe(Circumstances(now_s, {}))["Pod/default/web"]["state"] == CRASHING
+
+
+def test_a_custom_resource_that_has_completed_is_not_called_ready():
+    backup = {"apiVersion": "example.com/v1", "kind": "Backup", "metadata": {"name": "nightly"}}
+    assert describe_custom_resource({**backup, "status": {"phase": "Completed"}}) == ("Completed", True)
+    assert describe_custom_resource({**backup, "status": {"ready": True}}) == ("Ready", True)

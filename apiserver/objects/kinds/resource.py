@@ -208,9 +208,8 @@ class Resource:
     status_reset_fields: FieldNode = field(default_factory=lambda: {"f:spec": {}})
     reset_fields: FieldNode | None = None  # those of other writes; None means the status, if it is a subresource
     earlier_status_reset: tuple[str, FieldNode] | None = None  # a name in features/changes.py, and the fields before it
-    selects_namespace: bool = (
-        True  # False if a field selector cannot name metadata.namespace, although the kind has one
-    )
+    # False if a field selector cannot name metadata.namespace, although the kind has one.
+    selects_namespace: bool = True
     reset_fields_gate: str = ""  # a feature gate without which writes can own all fields
     # The annotations that hold fields of upstream's internal type. Tables and metadata come from that type, and lack them.
     field_annotations: tuple[str, ...] = ()
@@ -241,9 +240,8 @@ class Resource:
     as_encoded: Callable[[Object], Object] | None = None
     canonicalize: Callable[[Object], None] | None = None
     set_timestamps: Callable[[Object, Object | None, str], None] | None = None
-    has_default_timestamps: bool = (
-        False  # `set_timestamps` also runs with the defaults, so that the client owns its fields
-    )
+    # Whether `set_timestamps` also runs with the defaults, so that the client owns its fields.
+    has_default_timestamps: bool = False
     warn: Callable[[Object, Object | None], list[str]] | None = None
     warn_before_create: Callable[[Object], list[str]] | None = None
     warn_status: Callable[[Object], list[str]] | None = None

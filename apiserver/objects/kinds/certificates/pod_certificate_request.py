@@ -93,11 +93,8 @@ def _validate_status(request: api.PodCertificateRequest, old: api.PodCertificate
 
     Only an issued request has status fields other than conditions.
     """
-    status, causes, path = (
-        request.get("status") or {},
-        [],
-        "status.conditions",
-    )  # the dots before the indexes are upstream's
+    status, causes, path = request.get("status") or {}, [], "status.conditions"
+    # The dots before the indexes are upstream's.
     for index, condition in enumerate(status.get("conditions") or ()):
         type_, value = condition.get("type", ""), condition.get("status", "")
         if type_ not in _DECISIONS:

@@ -390,7 +390,7 @@ class EmbeddedClient(UnaryCalls):
                     member.outcomes.add_rejection("Range", error, key, range_end, revision=request.revision)
                 raise
         if not count and member.outcomes is not None:
-            member.outcomes.add_empty_range(key, range_end, request.revision)
+            member.outcomes.add_empty_range(key, range_end, request.revision, request.count_only)
         return RangeResult(selected, count, more, view.revision)
 
     # -- writes -----------------------------------------------------------------------------------------------------

@@ -208,7 +208,7 @@ class Applier:
                     outcomes.add_rejection("Range", error, request.key, request.range_end, revision=request.revision)
                 return Applied(view.revision, b"", error)
         if outcomes is not None and not any(pieces):
-            outcomes.add_empty_range(request.key, request.range_end, request.revision)
+            outcomes.add_empty_range(request.key, request.range_end, request.revision, request.count_only)
         return Applied.from_pieces(view.revision, pieces)
 
     def get(self, key: bytes) -> list[bytes]:

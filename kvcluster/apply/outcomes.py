@@ -172,9 +172,9 @@ class Outcomes:
             _, dropped_times = kept.pop(next(iter(kept)))
             self.dropped += dropped_times
 
-    def add_empty_range(self, key: bytes, range_end: bytes = b"", revision: int = 0) -> None:
-        if key == b"\0" and not range_end:
-            return  # clients read this key only to learn the current revision
+    def add_empty_range(self, key: bytes, range_end: bytes = b"", revision: int = 0, count_only: bool = False) -> None:
+        if not range_end and (key == b"\0" or count_only):
+            return  # clients read this key, or count a single key, only to learn the current revision
         self._add(OutcomeKind.EMPTY_RANGE, (key, range_end, revision > 0), NoMatch(key, range_end, revision))
 
     def add_empty_delete(self, key: bytes, range_end: bytes) -> None:

@@ -131,7 +131,7 @@ class RangeStream:
         request = self._request
         count = yield from view.count(request.key, request.range_end, request.revision)
         if not count and self._member.outcomes is not None:
-            self._member.outcomes.add_empty_range(request.key, request.range_end, request.revision)
+            self._member.outcomes.add_empty_range(request.key, request.range_end, request.revision, request.count_only)
         more = not request.count_only and 0 < request.limit < count
         if not request.count_only:
             self._unsent_keys = request.limit if more else count

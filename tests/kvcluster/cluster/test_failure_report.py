@@ -114,6 +114,20 @@ def test_requests_that_find_their_keys_have_no_outcome():
         assert report(store).startswith("Keys: none\nLast requests:")
 
 
+@pytest.mark.parametrize("transport", ["grpc", "embedded"])
+def test_the_checks_of_a_mirror_have_no_outcome(store: Cluster, transport: str):
+    async def scenario(client: Any) -> None:
+        await client.put(b"config/color", b"blue")
+        async with client.mirror(b"config/") as config:
+            await config.sync()
+        await client.range(prefix=b"confg/", count_only=True)
+
+    run_client(store, transport, scenario)
+    text = report(store)
+    assert "Range config/ was empty" not in text
+    assert "Range confg/* was empty" in text
+
+
 def test_three_members_record_an_outcome_once():
     with Cluster(members=3, time="manual") as store:
         follower = store.url_for("app", "follower")

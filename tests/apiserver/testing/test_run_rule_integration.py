@@ -98,6 +98,12 @@ def test_arguments_are_passed_on_or_cause_a_warning(kube):
         run_pod(kube, ["echo", "first"], "dropped", containers=[main])
 
 
+def test_a_timeout_names_the_last_error_of_the_program(kube):
+    run_pod(kube, shell("echo ERROR no table; exit 1"))
+    with pytest.raises(TimeoutError, match="the last error in the log of your program: ERROR no table"):
+        kube.wait("configmap/result", timeout_s=0.1)
+
+
 def test_the_report_names_a_denied_request(kube):
     assert run_pod(kube, KUBECTL_GET)["exitCode"] == 1
     assert "resources: [configmaps], verbs: [list]" in describe_processes(kube)

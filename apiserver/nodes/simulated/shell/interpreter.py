@@ -438,9 +438,16 @@ def _compare(shell: Process, command: syntax.Comparison) -> bool | None:
         return bool(NUMERIC_TESTS[command.operator](int(left), int(right)))
     pattern = expander.pattern(command.right)
     # Here, unlike in `case`, the value of a variable may be an extended pattern such as @(a|b).
-    if UNKNOWN in left or UNKNOWN in pattern or "(" in pattern or not patterns.is_understood(pattern):
+    if "(" in pattern or not _can_match(shell, left, pattern):
         return None
     return patterns.matches(left, pattern, shell.run.budget) != (command.operator == "!=")
+
+
+def _can_match(shell: Process, text: str, pattern: str) -> bool:
+    """Returns whether the node can tell if the text matches the pattern of a comparison or a `case`."""
+    if UNKNOWN in text or UNKNOWN in pattern or "nocasematch" in shell.options:
+        return False
+    return patterns.is_understood(pattern)
 
 
 def _run_if(shell: Process, command: syntax.If) -> None:
@@ -469,7 +476,7 @@ def _run_case(shell: Process, command: syntax.Case) -> None:
     for words, body in command.branches:
         for pattern in map(expander.pattern, words):
             shell.run.budget.spend(commands=1, characters=len(subject))
-            if pattern != "*" and (UNKNOWN in subject or UNKNOWN in pattern or not patterns.is_understood(pattern)):
+            if pattern != "*" and not _can_match(shell, subject, pattern):
                 is_match = shell.run.guess_status(f"case {subject} in {pattern})") == 0
             else:
                 is_match = patterns.matches(subject, pattern, shell.run.budget)
@@ -808,6 +815,13 @@ def _enter_unknown_directory(command: str, shell: Process, arguments: list[str])
     return run_program(shell, [command, *arguments])
 
 
+def _shopt(shell: Process, arguments: list[str]) -> int:
+    """Only notes that patterns may ignore case. Otherwise the command is unknown."""
+    if "-s" in arguments and "nocasematch" in arguments:
+        shell.options.add("nocasematch")
+    return run_program(shell, ["shopt", *arguments])
+
+
 def _set(shell: Process, arguments: list[str]) -> int:
     operands = _read_options(shell, arguments)
     if operands is None or not arguments:
@@ -921,6 +935,7 @@ _BUILTINS: dict[str, Callable[[Process, list[str]], int]] = {
     "popd": partial(_enter_unknown_directory, "popd"),
     "set": _set,
     "shift": _shift,
+    "shopt": _shopt,
     "export": _export,
     "local": _local,
     "unset": _unset,

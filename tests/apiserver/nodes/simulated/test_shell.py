@@ -123,6 +123,14 @@ def test_other_conditions_in_double_brackets_are_unknown(condition):
     assert any("[[" in assumption for assumption in result.assumptions)
 
 
+@pytest.mark.parametrize("match", ["[[ TRUE == true ]]", "case TRUE in true) exit 0;; esac; exit 1"])
+def test_a_match_that_ignores_case_is_unknown(match):
+    assert shell.run_command(["bash", "-c", match], ENVIRONMENT, shell.Input()).exit_code == 1
+    result = shell.run_command(["bash", "-c", f"shopt -s nocasematch; {match}"], ENVIRONMENT, shell.Input())
+    assert result.exit_code == 0
+    assert any("TRUE" in assumption for assumption in result.assumptions)
+
+
 def test_arithmetic_is_that_of_dash():
     random = Random(0)
 

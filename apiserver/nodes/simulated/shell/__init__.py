@@ -21,12 +21,13 @@ Specification: POSIX.1-2017, "Shell Command Language".
 from apiserver.nodes.simulated.shell.budget import MAX_COST, Budget
 from apiserver.nodes.simulated.shell.conditions import find_best_run
 from apiserver.nodes.simulated.shell.interpreter import run_command
-from apiserver.nodes.simulated.shell.network_clients import NETWORK_CLIENTS
+from apiserver.nodes.simulated.shell.network_clients import CLIENT_VARIABLES, NETWORK_CLIENTS
 from apiserver.nodes.simulated.shell.process import STDOUT, UNKNOWN, Environment, Input, Output, Result, Sigterm, Turns
 from apiserver.nodes.simulated.shell.programs import SERVER_IMAGES, is_standard
 from apiserver.nodes.simulated.shell.surroundings import Files, History, Host, only_latest, value_at
 
 __all__ = [
+    "CLIENT_VARIABLES",
     "MAX_COST",
     "NETWORK_CLIENTS",
     "SERVER_IMAGES",

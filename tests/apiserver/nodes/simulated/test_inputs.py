@@ -228,6 +228,20 @@ def test_a_wait_for_a_name_with_a_namespace_ends_with_its_service(cluster: Local
     assert status_of(cluster, "client")["phase"] == "Succeeded"
 
 
+@pytest.mark.parametrize(("command", "variable"), [("pg_isready", "PGHOST"), ("mysqladmin ping", "MYSQL_HOST")])
+@pytest.mark.parametrize("source", ["env", "envFrom"])
+def test_a_client_takes_its_host_from_the_variables_of_its_container(
+    cluster: LocalCluster, command: str, variable: str, source: str
+) -> None:
+    create(cluster, "ConfigMap", "db", data={variable: "db"})
+    variables = {"env": [{"name": variable, "value": "db"}], "envFrom": [{"configMapRef": {"name": "db"}}]}
+    script = ["sh", "-c", f"until {command}; do sleep 1; done"]
+    container = {"name": "main", "image": "busybox", "command": script, source: variables[source]}
+    create(cluster, "Pod", "client", spec={"restartPolicy": "Never", "containers": [container]})
+    cluster.advance(5)
+    assert status_of(cluster, "client")["phase"] == "Running"
+
+
 def test_a_namespace_does_not_hide_a_public_host_or_an_endpoint(shop: LocalCluster) -> None:
     for name in ("dev", "consul", "headless"):
         create(shop, "Namespace", name)

@@ -1,4 +1,7 @@
-"""An empty map is not stored, and in some immutable fields it differs from none. The codes are those of kube-apiserver 1.34.3."""
+"""An empty map is not stored, and in some immutable fields it differs from none.
+
+The codes are those of kube-apiserver 1.34.3. That of a StorageClass has changed in 1.36 (test_ungated_rules.py).
+"""
 
 from __future__ import annotations
 
@@ -22,7 +25,7 @@ IMMUTABLE = {"immutable": True}
             (SECRETS, IMMUTABLE, "data", 422),
             (SECRETS, IMMUTABLE, "stringData", 200),
             (SECRETS, {}, "data", 200),
-            (STORAGE_CLASSES, {"provisioner": "example.com/a"}, "parameters", 422),
+            (STORAGE_CLASSES, {"provisioner": "example.com/a"}, "parameters", 200),
         ],
     ),
 )

@@ -19,8 +19,8 @@ from tests.evidence.command_records import build_crd
 from tests.helpers.builders import config_map, deployment
 
 ARGUMENTS: dict[str, Any] = {"seed": 2, "authorization": "RBAC", "apply": [build_crd(), config_map("settings")]}
-"""With this seed, the node's first heartbeat comes long after the two seconds that the start skips. An earlier heartbeat would start
-the node controller, and a restore would then restart that controller, which reports RegisteredNode once more."""
+"""With this seed, the node's first heartbeat comes long after the two seconds that the start skips. An earlier heartbeat would
+start the node controller, and a restore would then restart that controller, which reports RegisteredNode once more."""
 TOKENS = "/api/v1/namespaces/default/serviceaccounts/default/token"
 REVIEWS = "/apis/authentication.k8s.io/v1/tokenreviews"
 TIMESTAMP = r"\d{4}-\d\d-\d\dT[\d:.]+Z"

@@ -226,6 +226,9 @@ class Recorder:
             created = await client.patch("pods", name, {"spec": {"schedulingGates": None}}, namespace)
 
         lines = await self._log.read_until(_BOUND, _BINDING_VOLUMES, _FAILED, pod=_key(pod))
+        # kube-scheduler 1.37 logs the same message without a condition when it nominates a node before it binds volumes.
+        if lines[-1].message == _FAILED and "conditionType" not in lines[-1].values:
+            lines += await self._log.read_until(_BOUND, _BINDING_VOLUMES, _FAILED, pod=_key(pod))
         if lines[-1].message == _FAILED:
             decision = await self._read_failure(created, lines)
         else:

@@ -46,6 +46,6 @@ def test_traefik_serves_the_ingress(tmp_path: Path):
         subprocess.run(install, check=True, capture_output=True)
     env = {**os.environ, "PATH": f"{os.environ['PATH']}{os.pathsep}{tmp_path}/env/bin"}
     run = subprocess.run(
-        [*RUN_PYTEST, "orders", "-m", "traefik"], cwd=EXAMPLES, env=env, capture_output=True, text=True
+        [*RUN_PYTEST, "-v", "orders", "-m", "traefik"], cwd=EXAMPLES, env=env, capture_output=True, text=True
     )
     assert "1 passed" in run.stdout, run.stdout + run.stderr

@@ -1,4 +1,4 @@
-"""Everything that the fixtures use of pytest although pytest does not document it (docs/decisions/0040).
+"""Everything that the fixtures use of pytest although pytest does not document it (decision 0040).
 
 Every run of pytest loads this module. It has no assertions: PYTEST_DONT_REWRITE.
 """

@@ -1,5 +1,10 @@
 """Linux namespaces and safe file access, which real nodes share with the pod of an operator under test.
 
+launch         sets up a forked process and executes a container's command
+rootfs         the root file system of a container
+seccomp        isolates keyrings, rlimits and priorities
+owners         makes chown to unmapped users a no-op
+usage          CPU time and memory of containers
 host_pod       starts one pod that has the host's file system, and connects to it
 host_pod_init  the code that runs inside that pod's namespaces
 host_pod_exec  runs the command of an exec inside that pod

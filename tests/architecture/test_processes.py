@@ -59,7 +59,7 @@ def test_one_module_identifies_and_measures_processes():
         find(r"^\s*(import|from) psutil", outside=(PROCESS + "inspection.py", "kvcluster/support/sockets/holders.py"))
         == []
     )
-    readers = (PROCESS + "guard.py", "apiserver/real_nodes/runtimes/isolation/usage.py")
+    readers = (PROCESS + "guard.py", "apiserver/sandbox/usage.py")
     assert find(r"\}/statm?\"", outside=readers) == []
 
 

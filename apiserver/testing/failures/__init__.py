@@ -6,6 +6,8 @@ words        says where the word of a wait occurs, if it is neither a condition 
 neighbors    what any cluster knows beside the awaited object: near names, labels, and related problems
 waits        the message of a wait that has timed out
 container_logs  the last errors and lines of real processes
+log_lines    finds the lines of a process's output that a report shows
+redaction    hides the values of Secrets in a report
 report       the parts of the report after a failed test
 
 These modules add facts to the diagnosis (apiserver/diagnosis), which alone decides why an object is not ready. They get

@@ -21,8 +21,6 @@ usage           its CPU time and memory
 faster_clock    speeds up its timers with libfaketime
 permissions     the RBAC rules that it lacks
 policy_check    whether NetworkPolicies deny its pod the API server
-log_lines       finds the lines of its output that a report shows
-redaction       hides the values of Secrets in that output
 errors          the error of a process that cannot be started
 
 testing/pod_network connects the processes. The pod's object stays on a simulated node.

@@ -15,10 +15,8 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 
 from apiserver.sandbox import kernel
+from apiserver.sandbox.rootfs import MEMORY_VOLUME
 from apiserver.sandbox.safe_open import make_dir, open_beneath, path_of
-
-MEMORY_VOLUME = "memory-volume"
-"""The mount source of the node's tmpfs volumes, which distinguishes them from the host's mounts."""
 
 
 def run_in_child(work: Callable[[], tuple[str, list[int]]]) -> tuple[str, list[int]]:

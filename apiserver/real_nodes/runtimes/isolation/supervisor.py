@@ -14,10 +14,10 @@ import sys
 import threading
 from typing import NoReturn
 
-from apiserver.real_nodes.runtimes.isolation.launch import AllowedPaths, LaunchFds, close_inherited_fds, run
-from apiserver.real_nodes.runtimes.isolation.seccomp import handle_notifications, install_notify_filter
-from apiserver.real_nodes.runtimes.isolation.usage import read_process
 from apiserver.sandbox import kernel
+from apiserver.sandbox.launch import AllowedPaths, LaunchFds, close_inherited_fds, run
+from apiserver.sandbox.seccomp import handle_notifications, install_notify_filter
+from apiserver.sandbox.usage import read_process
 
 KILL_ALL = signal.SIGQUIT
 _HANDLED = {signal.SIGCHLD, signal.SIGTERM, KILL_ALL}

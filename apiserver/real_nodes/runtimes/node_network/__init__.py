@@ -15,7 +15,6 @@ The closest counterparts elsewhere are RootlessKit and the CNI bridge plugin.
 import subprocess
 
 from apiserver.nodes.stdio import StdioFds
-from apiserver.real_nodes.runtimes.isolation.launch import ProcessSpec
 from apiserver.real_nodes.runtimes.node_network.bare_node import BareNode
 from apiserver.real_nodes.runtimes.node_network.egress import (
     allow_egress,
@@ -35,6 +34,7 @@ from apiserver.real_nodes.runtimes.node_network.namespace import (
 )
 from apiserver.real_nodes.runtimes.requirements import missing_packages
 from apiserver.sandbox.conntrack import UdpFlow
+from apiserver.sandbox.launch import ProcessSpec
 
 _TRIAL_RULES = b"""
 table ip trial {

@@ -21,13 +21,13 @@ from typing import NamedTuple
 
 from apiserver.nodes.stdio import StdioFds
 from apiserver.protocols.forwarding import POD_CLIENTS, connect_local_datagrams
-from apiserver.real_nodes.runtimes.isolation.launch import AllowedPaths, ProcessSpec
-from apiserver.real_nodes.runtimes.isolation.rootfs import Volume
-from apiserver.real_nodes.runtimes.isolation.usage import read_private_memory, read_usage
 from apiserver.real_nodes.runtimes.node_network.namespace import RunningProcess, finish_start
 from apiserver.sandbox.home_dir import inspect_home
 from apiserver.sandbox.host_token import ACCOUNT_DIR, has_host_token
+from apiserver.sandbox.launch import AllowedPaths, ProcessSpec
+from apiserver.sandbox.rootfs import Volume
 from apiserver.sandbox.safe_open import make_dir, open_beneath, path_of, set_group
+from apiserver.sandbox.usage import read_private_memory, read_usage
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.files.hidden_paths import private_paths
 from kvcluster.support.files.private_dir import PrivateDir

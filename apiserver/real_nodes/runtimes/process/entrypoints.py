@@ -13,8 +13,8 @@ from typing import NamedTuple
 
 from apiserver.nodes.pods import format_resolver
 from apiserver.nodes.runtime import ContainerConfig, RuntimeFailure, SandboxConfig, short_name
-from apiserver.real_nodes.runtimes.isolation.rootfs import Volume
 from apiserver.real_nodes.runtimes.node_network import ProcessSpec
+from apiserver.sandbox.rootfs import Volume
 
 _NGINX = """
 pid /run/nginx.pid;

@@ -268,7 +268,7 @@ async def test_workloads_change_the_limits_and_priorities_only_of_their_own_proc
 
 HANDLED_BY_ANOTHER = """
 import asyncio, threading
-from apiserver.real_nodes.runtimes.isolation.seccomp import handle_notifications, install_notify_filter
+from apiserver.sandbox.seccomp import handle_notifications, install_notify_filter
 from apiserver.real_nodes.runtimes.node_network import BareNode, ProcessSpec, StdioFds
 async def main():
     node = BareNode()

@@ -348,7 +348,7 @@ async def test_a_node_for_images_examines_its_containers_only_when_the_mounts_of
 
 OLD_KERNEL = """
 import errno, os
-from apiserver.real_nodes.runtimes.isolation import rootfs
+from apiserver.sandbox import rootfs
 from apiserver.sandbox import kernel
 kernel._MOUNT_SETATTR = -1
 mount = kernel.mount

@@ -12,7 +12,7 @@ import os
 from collections.abc import Iterator
 from contextlib import suppress
 
-from apiserver.real_nodes.runtimes.isolation.seccomp import (
+from apiserver.sandbox.seccomp import (
     BPF_JEQ,
     BPF_LOAD,
     BPF_RET,

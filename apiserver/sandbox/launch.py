@@ -18,10 +18,10 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain
 from typing import NamedTuple, NoReturn
 
-from apiserver.real_nodes.runtimes.isolation.owners import ignore_chown_to_unmapped_users
-from apiserver.real_nodes.runtimes.isolation.rootfs import Volume, change_root
-from apiserver.real_nodes.runtimes.isolation.seccomp import join_new_keyring
 from apiserver.sandbox import kernel
+from apiserver.sandbox.owners import ignore_chown_to_unmapped_users
+from apiserver.sandbox.rootfs import Volume, change_root
+from apiserver.sandbox.seccomp import join_new_keyring
 from apiserver.sandbox.terminal import send_terminal
 
 

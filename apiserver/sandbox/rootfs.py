@@ -24,11 +24,12 @@ from collections.abc import Collection, Mapping, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
-from apiserver.real_nodes.runtimes.isolation.mounts import MEMORY_VOLUME
 from apiserver.sandbox import kernel
 from apiserver.sandbox.masked_paths import READ_ONLY_PATHS
 from apiserver.sandbox.safe_open import open_beneath, path_of
 
+MEMORY_VOLUME = "memory-volume"
+"""The mount source of the node's tmpfs volumes, which distinguishes them from the host's mounts."""
 _HOST_ROOT, _LAYERS = "/.host", "/.layers"
 _NEW_DIR, _NEW_FILE = _LAYERS + "/new-directory", _LAYERS + "/new-file"
 """The staging mount points for volumes, which no other workload can reach."""

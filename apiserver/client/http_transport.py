@@ -9,6 +9,7 @@ import asyncio
 import logging
 import math
 import os
+import socket
 import ssl
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
@@ -29,6 +30,7 @@ from kvcluster.support.kubeconfig import Kubeconfig, KubeconfigError
 from kvcluster.support.kubeconfig.renewal import RenewedCredentials
 from kvcluster.support.security.trust import build_client_context
 from kvcluster.support.sockets.dialing import new_tcp_socket
+from kvcluster.support.sockets.duplex import Duplex
 from kvcluster.support.sockets.proxy_variables import choose_proxy
 from kvcluster.support.sockets.tunnels import open_tunnel
 from kvcluster.support.timing.timers import LoopClock, TimerClock
@@ -60,22 +62,43 @@ class HttpResponse(NamedTuple):
 
 
 class _Connector(IdleCheckingConnector, aiohttp.TCPConnector):
-    """Connects over TCP, and reuses only the idle connections that are still open."""
+    """Connects over TCP, and reuses only the idle connections that are still open.
 
+    Args:
+        proxy_url: The connector uses it if it is one of SOCKS5. aiohttp itself supports only HTTP proxies.
+        duplexes: If it is a list, each connection passes through a `Duplex`, which is appended to that list.
+    """
 
-class _SocksConnector(_Connector):
-    """Connects through a SOCKS5 proxy. aiohttp itself supports only HTTP proxies."""
-
-    def __init__(self, proxy_url: str, **options: Any) -> None:
-        super().__init__(**options)
+    def __init__(self, proxy_url: str, duplexes: list[Duplex] | None) -> None:
+        super().__init__(limit=0, socket_factory=new_tcp_socket)
         self._proxy_url = proxy_url
+        self._duplexes = duplexes
+
+    def _decouple(self, sock: socket.socket) -> socket.socket:
+        if self._duplexes is None:
+            return sock
+        self._duplexes.append(Duplex(sock))
+        return self._duplexes[-1].inner
+
+    async def _wrap_create_connection(self, *arguments: Any, **options: Any) -> Any:
+        if self._duplexes is None:
+            return await super()._wrap_create_connection(*arguments, **options)
+        tls = {name: options.pop(name) for name in ("ssl", "server_hostname") if name in options}
+        plain, _ = await super()._wrap_create_connection(asyncio.Protocol, **options)
+        try:
+            sock = plain.get_extra_info("socket").dup()
+        finally:
+            plain.abort()
+        return await self._loop.create_connection(*arguments, sock=self._decouple(sock), **tls)
 
     async def _create_connection(self, req: aiohttp.ClientRequest, traces: Any, timeout: Any) -> Any:
+        if not self._proxy_url.lower().startswith("socks5:"):
+            return await super()._create_connection(req, traces, timeout)
         host = req.url.raw_host or ""
         tls: dict[str, Any] = {"ssl": req.ssl, "server_hostname": host} if req.is_ssl() else {}
         async with asyncio.timeout(CONNECT_TIMEOUT_S):
             sock = await open_tunnel(self._proxy_url, host, req.port or 0)
-            _, protocol = await self._loop.create_connection(self._factory, sock=sock, **tls)
+            _, protocol = await self._loop.create_connection(self._factory, sock=self._decouple(sock), **tls)
         return protocol
 
 
@@ -142,6 +165,8 @@ class HttpTransport:
         self._host = parsed.netloc.rpartition("@")[2]  # for the log, which must not show credentials
         self._connector: _Connector | None = None
         self._session: aiohttp.ClientSession | None = None
+        self._websocket_session: aiohttp.ClientSession | None = None
+        self._duplexes: list[Duplex] = []  # those of the WebSockets
 
     @classmethod
     def from_kubeconfig(cls, kubeconfig: Kubeconfig, *, uses_proxy_variables: bool = True) -> HttpTransport:
@@ -202,7 +227,9 @@ class HttpTransport:
     async def open_websocket(
         self, path: str, protocols: Sequence[str], *, query: Pairs = (), headers: Pairs = ()
     ) -> aiohttp.ClientWebSocketResponse:
-        """Opens a WebSocket with one of these subprotocols, such as that of an exec. `close` closes it too.
+        """Opens a WebSocket with one of these subprotocols, such as that of an exec. `close` breaks its connection.
+
+        What the server has sent can be read even after it has reset the connection.
 
         Raises:
             ServerUnreachableError: The connection failed, or `request_timeout_s` passed.
@@ -210,14 +237,17 @@ class HttpTransport:
         """
         with self._handling_failure("GET", path):
             used = await self._credentials.get()
+            if self._websocket_session is None:
+                self._websocket_session = self._open_session(_Connector(self._proxy_url, self._duplexes))
             async with asyncio.timeout(self._request_timeout.total):
-                return await self._ensure_session().ws_connect(
+                return await self._websocket_session.ws_connect(
                     self._build_url(path, query),
                     protocols=protocols,
                     headers=_add_credentials(headers, used),
                     ssl=used.ssl_context or True,
                     proxy=self._http_proxy_url,
                     max_msg_size=0,
+                    autoclose=False,  # the reply to a Close frame would wait behind the data that the server has not read
                 )
 
     @property
@@ -226,6 +256,11 @@ class HttpTransport:
 
     async def close(self) -> None:
         """Closes all connections, including those of open streams."""
+        while self._duplexes:  # first, because a session waits until its connections have sent everything
+            await self._duplexes.pop().close()
+        if self._websocket_session is not None:
+            await self._websocket_session.close()
+            self._websocket_session = None
         if self._session is not None:
             await self._session.close()
             self._session = None
@@ -298,18 +333,18 @@ class HttpTransport:
     def _ensure_session(self) -> aiohttp.ClientSession:
         # Created lazily, because a session is bound to the running event loop.
         if self._session is None:
-            if self._proxy_url.lower().startswith("socks5:"):
-                self._connector = _SocksConnector(self._proxy_url, limit=0)
-            else:
-                self._connector = _Connector(limit=0, socket_factory=new_tcp_socket)
-            self._session = aiohttp.ClientSession(
-                connector=self._connector,
-                headers=self._headers,
-                auto_decompress=True,
-                trust_env=False,
-                middlewares=(_raise_rejected_upgrade, send_writes_once),
-            )
+            self._connector = _Connector(self._proxy_url, None)
+            self._session = self._open_session(self._connector)
         return self._session
+
+    def _open_session(self, connector: _Connector) -> aiohttp.ClientSession:
+        return aiohttp.ClientSession(
+            connector=connector,
+            headers=self._headers,
+            auto_decompress=True,
+            trust_env=False,
+            middlewares=(_raise_rejected_upgrade, send_writes_once),
+        )
 
     def _build_url(self, path: str, query: Pairs) -> str:
         return f"{self._base}{path}?{urlencode(query)}" if query else f"{self._base}{path}"

@@ -125,8 +125,15 @@ async def _stream(request: web.BaseRequest, lines: AsyncGenerator[bytes]) -> web
         await response.prepare(request)
         if first is not None:
             await response.write(first + b"\n")
-            async for line in lines:
-                await response.write(line + b"\n")
+            try:
+                async for line in lines:
+                    await response.write(line + b"\n")
+            except (
+                StatusError,
+                ServerUnreachableError,
+            ):  # too late for another response, so the client sees a broken one
+                if request.transport is not None:
+                    request.transport.abort()
     return response
 
 

@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from functools import cache
 from typing import NamedTuple
 
+from apiserver.sandbox.descriptors import receive_descriptors
 from apiserver.sandbox.pod_link_init import GATEWAY
 from kvcluster.support.process.child import Child
 from kvcluster.support.process.interpreter import python_command
@@ -42,7 +43,7 @@ class PodLink(NamedTuple):
 
 
 async def open_link(address: str, ports: Sequence[tuple[socket.SocketKind, int]] = ()) -> PodLink:
-    """Creates a network with this IPv4 address, and a bound socket for each of the `ports`. Raises NoLinkError."""
+    """Creates a network with this IPv4 address, and a bound socket for each of the `ports`. Raises NoLinkError or OSError."""
     with _creating(address, ports) as (child, channel):
         return _receive(channel, await child.wait(), len(ports))
 
@@ -72,9 +73,7 @@ def _creating(address: str, ports: Sequence[tuple[int, int]]) -> Iterator[tuple[
 
 
 def _receive(channel: socket.socket, exit_code: int, port_count: int) -> PodLink:
-    message, descriptors, _, _ = socket.recv_fds(channel, 1024, 3 + port_count)
-    for descriptor in descriptors:
-        os.set_inheritable(descriptor, False)
+    message, descriptors = receive_descriptors(channel, 1024, 3 + port_count)
     if not descriptors:
         reason = message.decode() or f"a trial exited with code {exit_code}"  # a seccomp filter may kill it
         raise NoLinkError(

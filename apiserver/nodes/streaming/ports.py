@@ -4,7 +4,8 @@ Each connection to a port has two streams: one for its data, and one for an erro
 them, with the headers port, requestid and streamtype. In a WebSocket there is one connection for each port in the query; channels
 2n and 2n + 1 belong to the n-th port, and both begin with the port number.
 
-The API server itself uses `Upgrade: tcp`, a kvcluster extension: the upgraded connection carries the bytes of one port.
+The API server itself uses `Upgrade: tcp`, a kvcluster extension: the upgraded connection carries the bytes of one port. It
+stands for the pod network. So a webhook call or a proxy request reaches the pod's address, and a port-forward its localhost.
 
 Upstream: k8s.io/kubelet/pkg/cri/streaming/portforward.
 """
@@ -33,8 +34,8 @@ MAX_PORTS = 100
 READ_BYTES = 64 * 1024
 """The default buffer limit of asyncio's streams, so one read takes about all that is there."""
 
-Connect = Callable[[int], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]
-"""A callback that connects to a port of the pod. It raises OSError."""
+Connect = Callable[[int, bool], Awaitable[tuple[asyncio.StreamReader, asyncio.StreamWriter]]]
+"""Connects to a port of the pod: with True at its localhost, and with False at its address. It raises OSError."""
 
 
 async def serve_ports(request: web.BaseRequest, connect: Connect) -> web.StreamResponse:
@@ -71,7 +72,7 @@ async def serve_ports(request: web.BaseRequest, connect: Connect) -> web.StreamR
 
 async def _tunnel_port(request: web.BaseRequest, connect: Connect) -> web.StreamResponse:
     try:
-        reader, writer = await connect(_parse_port(request.query.get("port", "")))
+        reader, writer = await connect(_parse_port(request.query.get("port", "")), False)
     except (OSError, ValueError) as failure:
         return web.Response(status=502, text=str(failure))
     return await upgrade_and_proxy(request, {"Connection": "Upgrade", "Upgrade": "tcp"}, reader, writer)
@@ -112,7 +113,7 @@ async def _forward_channels(session: ChannelSession, ports: list[int], connect: 
 async def _forward(port: str, data: Stream, error: Stream, connect: Connect) -> None:
     """Forwards one connection to the port, until both sides have closed it."""
     try:
-        reader, writer = await connect(_parse_port(port))
+        reader, writer = await connect(_parse_port(port), True)
     except (OSError, ValueError) as failure:
         await error.write(f"error forwarding port {port}: {failure}".encode())
     else:

@@ -218,6 +218,20 @@ def route_service(view: View, source: Source, service: api.Service, address: str
     return Routing(endpoints, service=service, affinity_s=served.affinity_s, serving=served.serving)
 
 
+def route_probe(spec: api.PodSpec, address: str, host: str, port: int) -> Endpoint:
+    """Returns where a probe or a hook of the pod with this `address` arrives. Raises ConnectionRefusedError.
+
+    A kubelet connects from its node, so a `host` such as 127.0.0.1 is not the pod's localhost.
+    """
+    is_node = host.lower() in ("localhost", "0.0.0.0", "::", "::1") or host.startswith("127.")
+    if not is_node or spec.get("hostNetwork"):
+        return host or address, port
+    for served in list_served_ports(spec):
+        if (served.get("hostPort"), served["protocol"]) == (port, "TCP"):
+            return address, served["containerPort"]
+    raise ConnectionRefusedError("connection refused")
+
+
 def find_node_port(view: View, port: int, protocol: str) -> tuple[api.Service, int] | None:
     """Returns the Service that has a node port, and the port of the Service that it stands for."""
     for service in view.list_services_at(_name_port(port, protocol)):

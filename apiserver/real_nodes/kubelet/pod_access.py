@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncGenerator, Mapping, Sequence
 from contextlib import aclosing
 from pathlib import Path
 from typing import NamedTuple
@@ -67,11 +67,19 @@ class KubeletPodAccess:
         def is_running() -> bool:
             return pod.state_machine.trackers[container].is_running and path == _find_log(pod, container)
 
-        try:
-            async with aclosing(read_log(path, query, self._clock, is_running)) as chunks:  # type: ignore[type-var]
-                return await send_text(request, chunks)
-        except FileNotFoundError:
-            raise RejectedError(500, f'the log of container "{container}" is gone') from None
+        async def read() -> AsyncGenerator[bytes]:
+            try:
+                async with aclosing(read_log(path, query, self._clock, is_running)) as chunks:  # type: ignore[type-var]
+                    async for chunk in chunks:
+                        yield chunk
+            except FileNotFoundError:
+                raise gone from None
+
+        gone = RejectedError(400, f'unable to retrieve container logs: the log of container "{container}" is gone')
+        if not path.exists():
+            raise gone
+        async with aclosing(read()) as chunks:
+            return await send_text(request, chunks)
 
     async def exec(self, request: web.BaseRequest, pod: PodWorker, container: str) -> web.StreamResponse:
         id = _get_running(pod, container)
@@ -119,16 +127,12 @@ class KubeletPodAccess:
         return self._measured
 
     async def forward_ports(self, request: web.BaseRequest, pod: PodWorker) -> web.StreamResponse:
-        # The API server's tunnel (streaming/ports.py) stands for the pod network. So unlike port-forward, a webhook call
-        # or a proxy request must not reach a server that listens only on localhost.
-        is_tunnel = request.headers.get("Upgrade", "").lower() == "tcp"
-
-        async def connect(port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        async def connect(port: int, from_inside: bool) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
             sandbox = pod.state_machine.sandbox
             if sandbox is None:
                 raise ConnectionRefusedError("the pod is not running")
             try:
-                return await self._runtime.connect(sandbox.id, port, from_inside=not is_tunnel)
+                return await self._runtime.connect(sandbox.id, port, from_inside=from_inside)
             except RuntimeFailure as failure:
                 raise ConnectionRefusedError(failure.message) from failure
 

@@ -21,7 +21,7 @@ from apiserver.testing.backend import Backend
 from apiserver.testing.pod_streams.sockets import connecting
 from apiserver.testing.pod_streams.targets import find_pod_port
 from kvcluster.support.concurrency.tasks import Nursery, Tasks
-from kvcluster.support.sockets.listening import BACKLOG
+from kvcluster.support.sockets.listening import BACKLOG, explain_open_files
 from kvcluster.support.sockets.owner_filter import check_other_user
 
 log = logging.getLogger(__name__)
@@ -58,7 +58,8 @@ class PortForward:
 
     def _accept(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         task = self._tasks.start(self._forward(reader, writer), "forwarded connection")
-        task.add_done_callback(lambda _: writer.close())
+        # A client that reads nothing must not keep its connection beyond the end of the block.
+        task.add_done_callback(lambda _: writer.transport.abort() if task.cancelled() else writer.close())
 
     async def _find_target(self) -> tuple[Object, int]:
         obj, pod = await self._backend.objects.find_running_pod(self._reference, self._namespace)
@@ -73,9 +74,7 @@ class PortForward:
             async with connecting(self._backend.endpoint, pod, "portforward", [PROTOCOL]) as socket:
                 problem = await _copy(socket, port, reader, writer)
         except (LookupError, SpdyError, *ORDINARY_ERRORS) as error:
-            problem = str(error)
-        except OSError:  # the client has left
-            return
+            problem = explain_open_files(error.__cause__ or error) or str(error)
         if problem:
             log.warning("a connection to port %d of %s failed: %s", self._port, self._reference, problem)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from typing import Protocol, cast
 
 from aiohttp import ClientWebSocketResponse
@@ -12,6 +12,12 @@ from apiserver.client import Object
 from apiserver.client.transport import Pairs
 from apiserver.testing.backend import Endpoint
 from apiserver.testing.local_backend.commands import TEST_AGENT
+from kvcluster.support.concurrency.lifecycle import finish
+from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.timing import unpatched
+
+HEARTBEAT_S = 5.0
+"""The interval of pings, as in `kubectl exec`. A load balancer in front of an API server closes a silent connection."""
 
 
 class WebSocketTransport(Protocol):
@@ -31,11 +37,28 @@ async def connecting(
     """The end of the block breaks the connection, unless it was closed. Raises StatusError or ServerUnreachableError."""
     path = f"/api/v1/namespaces/{pod['metadata']['namespace']}/pods/{pod['metadata']['name']}/{subresource}"
     transport = cast(WebSocketTransport, endpoint.connect(endpoint.kubeconfig_path))
+    heartbeat = Tasks(lambda error: None)  # it reports the error, which fails the test
     socket = None
-    try:
-        socket = await transport.open_websocket(path, protocols, query=query, headers=[("User-Agent", TEST_AGENT)])
-        yield socket
-    finally:
-        await transport.close()  # first, so that nothing waits for a node that has failed
+
+    async def close() -> None:
+        await heartbeat.stop()
+        await (
+            transport.close()
+        )  # first, so that nothing waits for a node that has failed, or for a pod that reads nothing
         if socket is not None:
             await socket.close()
+
+    try:
+        socket = await transport.open_websocket(path, protocols, query=query, headers=[("User-Agent", TEST_AGENT)])
+        heartbeat.start(_keep_pinging(socket), "heartbeat of a stream to a pod")
+        yield socket
+    finally:
+        await finish(close())
+
+
+async def _keep_pinging(socket: ClientWebSocketResponse) -> None:
+    """Expects no pong, because a ping may wait behind input that the pod has not read yet."""
+    with suppress(ConnectionError):  # the reader notices that too
+        while True:
+            await unpatched.sleep(HEARTBEAT_S)
+            await socket.ping()

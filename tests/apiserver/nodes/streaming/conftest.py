@@ -117,7 +117,7 @@ class FakeKubelet:
         return self.started[-1]
 
     async def _forward(self, request: web.Request) -> web.StreamResponse:
-        async def connect(port: int) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
+        async def connect(port: int, from_inside: bool) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
             if port != 80:
                 raise ConnectionRefusedError(f"nobody listens on port {port}")
             return await asyncio.open_connection(*self._pod_server.sockets[0].getsockname())

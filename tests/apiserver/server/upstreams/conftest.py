@@ -51,7 +51,7 @@ class _Pods:
     async def forward_ports(self, request: web.BaseRequest, pod: str) -> web.StreamResponse:
         if pod != "web":
             raise RejectedError(400, "simulated pods have no ports")
-        return await serve_ports(request, lambda port: asyncio.open_connection("127.0.0.1", port))
+        return await serve_ports(request, lambda port, _: asyncio.open_connection("127.0.0.1", port))
 
     async def read_usage(self, keys: object) -> dict:
         return {}

@@ -1,6 +1,7 @@
 """The program of the containers. `serve PORT...` answers with its host name and its client's address.
 
 `ask [tcp|udp] HOST PORT [SECONDS]` prints that answer, or how the attempt has failed. `until HOST PORT` retries until it has one.
+`reach HOST PORT` retries until a connection opens.
 """
 
 import errno
@@ -51,6 +52,9 @@ if mode == "serve":
         threading.Thread(target=serve_udp, args=(datagrams,)).start()
         threading.Thread(target=serve_tcp, args=(socket.create_server(("", int(word))),)).start()
     threading.Event().wait()
+elif mode == "reach":
+    while socket.socket().connect_ex((words[0], int(words[1]))):
+        time.sleep(0.1)
 elif mode == "until":
     while " " not in (answer := ask("tcp", *words)):
         time.sleep(0.1)

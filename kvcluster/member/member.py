@@ -146,7 +146,9 @@ class Member:
         self.store = Store(config.step_records)
         self.lessor = Lessor(ticks_per_second=1000 / config.tick_ms, min_ttl_s=config.min_lease_ttl_s)
         hold_ticks = max(MAX_HOLD_S * 1000 // config.tick_ms, 1)
-        watch_limits = CatchUpLimits(max_round_events=8 * config.step_records, hold_ticks=hold_ticks)
+        watch_limits = CatchUpLimits(
+            max_round_events=8 * config.step_records, hold_ticks=hold_ticks, turn_cost=config.turn_cost
+        )
         self.hub = WatchHub(self.store, limits=watch_limits)
         self.applier = Applier(State(self.store, self.lessor, self.hub))
         self.auth = self.applier.state.auth

@@ -19,12 +19,16 @@ UnaryHandler = Callable[[ServiceCall, bytes], None]
 """The handler of a unary RPC, called with the call and its payload."""
 
 
+def fail_undecodable(call: ServiceCall, error: DecodeError) -> None:
+    call.fail(codes.INTERNAL, f"grpc: error unmarshalling request: {error}")
+
+
 def decode(message_class: Any, payload: bytes, call: ServiceCall) -> Any:
     """Decodes a message of a stream. Returns None after failing the call if the message is invalid."""
     try:
         return message_class.FromString(payload)
     except DecodeError as error:
-        call.fail(codes.INTERNAL, f"grpc: error unmarshalling request: {error}")
+        fail_undecodable(call, error)
         return None
 
 
@@ -33,7 +37,7 @@ def decode_unary(parse: Callable[[bytes], Any], payload: bytes, call: ServiceCal
     try:
         request = parse(payload)
     except DecodeError as error:
-        call.fail(codes.INTERNAL, f"grpc: error unmarshalling request: {error}")
+        fail_undecodable(call, error)
         return None
     if not member.leader and is_required_leader_missing(call, member):
         call.fail(*status_of(NoLeaderError()))

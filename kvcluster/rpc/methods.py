@@ -174,7 +174,7 @@ class RpcServices:
             b"/v3electionpb.Election/Observe": RpcMethod(
                 SERVER_STREAM, lambda call: ObserveStream(call, election, self.recipes)
             ),
-            b"/etcdserverpb.Watch/Watch": RpcMethod(BIDI, self.watch.watch),
+            b"/etcdserverpb.Watch/Watch": RpcMethod(BIDI, self.watch.watch, can_wait=True),
             b"/etcdserverpb.Lease/LeaseKeepAlive": RpcMethod(BIDI, lease.keep_alive),
         }
         """The methods by path."""

@@ -16,6 +16,9 @@ through the gateway. On gRPC, the revisions of a turn share a response, which is
 A progress notification is a response without events: everything up to its revision has been delivered. It goes through the same
 buffer as the events, so it cannot overtake them. A progress request is ignored while a watcher is unsynced, as in etcd. But
 etcd's watchers stay synced during a large revision, so a request waits for the watchers that the hub holds at one.
+It also waits while the hub lags.
+
+Work that visits many watchers, other than delivering events, is a *chore*. All chores share the budget of a turn.
 
 Upstream: server/etcdserver/api/v3rpc/watch.go.
 """
@@ -23,10 +26,12 @@ Upstream: server/etcdserver/api/v3rpc/watch.go.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from functools import partial
-from itertools import takewhile
+from itertools import batched, takewhile
 from typing import Final
+
+from google.protobuf.message import DecodeError
 
 from kvcluster import pb
 from kvcluster.errors import (
@@ -40,9 +45,10 @@ from kvcluster.errors import (
 )
 from kvcluster.member import Member
 from kvcluster.rpc.authorizer import GATEWAY_METADATA_KEY, RpcAuthorizer
-from kvcluster.rpc.decoding import decode, is_required_leader_missing, requires_leader
+from kvcluster.rpc.decoding import fail_undecodable, is_required_leader_missing, requires_leader
 from kvcluster.rpc.encoding import split_fragments, split_revisions
 from kvcluster.rpc.status import status_of
+from kvcluster.rpc.watch_requests import Other, WatchOptions, parse_watch_request
 from kvcluster.support.encoding.varints import encode_varint
 from kvcluster.watch import Subscription, WatchHub
 from kvcluster.wire import HIGH_WATER_BYTES, ServiceCall, codes
@@ -56,15 +62,24 @@ MAX_UNREAD_RESPONSES: Final = 100_000
 It is high, because a correct client may create all of its watchers before it reads a response.
 """
 
-MAX_RELEASES_PER_TURN: Final = 1000
-"""The watchers of closed streams that leave the hub in one turn of the event loop, in about 10 ms. The others wait."""
+TURN_WATCHERS: Final = 1024
+"""The watchers that the chores of all streams visit in one turn of the event loop, in at most 10 ms. The others wait."""
 
-MAX_RESUMES_PER_TURN: Final = 512
-"""The paused watchers of a stream that are resumed in one turn: as many as the hub serves in a round.
+STEP_WATCHERS: Final = 512
+"""The watchers that one chore visits in a turn: as many as the hub serves in a round.
 
-The first few may fill the buffer again. Without a limit, all others would be resumed and paused each time that it drains.
+The first few resumed watchers may fill a buffer again. Without a limit, all others would be resumed and paused each time that
+it drains.
 """
 
+CLOSE_COST: Final = 4
+"""Closing a stream counts as this many watchers."""
+
+Chore = Iterator[int]
+"""Does one step with each `next`, and yields the number of watchers that it has visited."""
+
+_CREATED: Final = b"\x18\x01"
+_CANCELED: Final = b"\x20\x01"
 _FRAGMENT: Final = b"\x38\x01"
 
 
@@ -82,24 +97,17 @@ def _id_bytes(watch_id: int) -> bytes:
 class StreamWatcher:
     """One watcher of a stream; the `tag` of its subscription in the hub."""
 
-    __slots__ = ("id", "id_bytes", "user", "wants_progress", "wants_fragments", "has_received", "subscription")
+    __slots__ = ("id", "id_bytes", "user", "wants_fragments", "has_received", "subscription")
 
-    def __init__(self, request: pb.WatchCreateRequest, user: str) -> None:
+    def __init__(self, watch_id: int, user: str, wants_fragments: bool, subscription: Subscription) -> None:
         """Creates the watcher. `user` is its creator if authentication is enabled, and otherwise empty."""
-        self.id = 0
-        self.user = user
-        self.id_bytes = b""
-        self.wants_progress = request.progress_notify
-        self.wants_fragments = request.fragment
-        self.has_received = False
-        """Whether it has received events since the last periodic progress notification."""
-        self.subscription: Subscription | None = None
-
-    def begin(self, watch_id: int, subscription: Subscription) -> None:
-        """Activates the accepted watcher. The hub delivers nothing before this."""
         self.id = watch_id
         self.id_bytes = _id_bytes(watch_id)
-        self.subscription = subscription
+        self.user = user
+        self.wants_fragments = wants_fragments
+        self.has_received = False
+        """Whether it has received events since the last periodic progress notification."""
+        self.subscription: Subscription | None = subscription
 
     def end(self, hub: WatchHub) -> None:
         """Cancels the subscription, unless a compaction has done so."""
@@ -121,9 +129,11 @@ class WatchService:
         self._auth_revision = member.auth.revision
         self._streams: dict[ServerWatchStream, int] = {}
         """The open streams, each with the tick of the lease clock at which its progress notification is due, in that order."""
-        self._closed_watchers: list[StreamWatcher] = []
+        self.closed_watchers: list[StreamWatcher] = []
         """Watchers of closed streams that are still in the hub."""
-        self._releases_in_turn = 0
+        self._chores: deque[Chore] = deque()
+        self._budget = TURN_WATCHERS
+        self._is_turn_scheduled = False
         self.progress_requests: dict[ServerWatchStream, None] = {}
         """The streams whose progress request waits for a large revision to be sent."""
 
@@ -144,43 +154,70 @@ class WatchService:
         return stream
 
     def unregister(self, stream: ServerWatchStream, watchers: Iterable[StreamWatcher]) -> None:
-        """Forgets a closed stream, and releases its watchers in steps.
-
-        All streams share the limit of a turn, because a lost connection closes many streams at once.
-        """
+        """Forgets a closed stream, and releases its watchers in steps."""
         self._streams.pop(stream, None)
         self.progress_requests.pop(stream, None)
-        self._closed_watchers.extend(watchers)
-        self._release_within_limit()
+        self.closed_watchers.extend(watchers)
+        if self.closed_watchers:
+            self.start_chore(self._release_closed())
 
-    def release_closed_watcher(self) -> None:
-        """Removes one watcher of a closed stream from the hub, if there is one."""
-        if self._closed_watchers:
-            self._closed_watchers.pop().end(self.member.hub)
+    def _release_closed(self) -> Chore:
+        hub = self.member.hub
+        while count := min(len(self.closed_watchers), STEP_WATCHERS):
+            for _ in range(count):
+                self.closed_watchers.pop().end(hub)
+            yield count
 
-    def _release_within_limit(self) -> None:
-        while self._closed_watchers and self._releases_in_turn < MAX_RELEASES_PER_TURN:
-            if self._releases_in_turn == 0:
-                self.member.deferred_calls.append(self._begin_turn)
-            self._releases_in_turn += 1
-            self.release_closed_watcher()
+    def start_chore(self, chore: Chore) -> None:
+        """Does the first step of a chore now, if the turn has a budget left. Each later turn does at most one further step."""
+        if self._budget > 0:
+            self._step(chore)
+        else:
+            self._chores.append(chore)
+        self._schedule_turn()
+
+    def _step(self, chore: Chore) -> None:
+        cost = next(chore, None)
+        self._budget -= cost or 1
+        if cost is not None:
+            self._chores.append(chore)
+
+    def _schedule_turn(self) -> None:
+        if not self._is_turn_scheduled:
+            self._is_turn_scheduled = True
+            self.member.deferred_calls.append(self._begin_turn)
 
     def _begin_turn(self) -> None:
-        self._releases_in_turn = 0
-        self._release_within_limit()
+        self._is_turn_scheduled = False
+        self._budget = TURN_WATCHERS
+        try:
+            for _ in range(len(self._chores)):
+                if self._budget <= 0:
+                    break
+                self._step(self._chores.popleft())
+        finally:
+            if self._chores:
+                self._schedule_turn()
 
     def close_without_leader(self) -> None:
         """Closes the streams whose clients require a leader. Called when the leader is lost."""
-        for stream in [stream for stream in self._streams if stream.requires_leader]:
-            stream.close(NoLeaderError())
+        self.start_chore(self._close([stream for stream in self._streams if stream.requires_leader]))
+
+    def _close(self, streams: list[ServerWatchStream]) -> Chore:
+        for step in batched(streams, STEP_WATCHERS // CLOSE_COST, strict=False):
+            for stream in step:
+                if stream in self._streams:
+                    stream.close(NoLeaderError())
+            yield CLOSE_COST * len(step)
 
     def tick(self) -> None:
         """Cancels the watchers of deleted users, and responds to waiting progress requests. Call it on every tick."""
-        member = self.member
-        if member.auth.revision != self._auth_revision:
-            self._auth_revision = member.auth.revision
+        auth = self.member.auth
+        if auth.revision != self._auth_revision:
+            self._auth_revision = auth.revision
             for stream in list(self._streams):
-                stream.cancel_for_deleted_users()
+                if auth.is_enabled and not all(map(auth.has_user, stream.users)):
+                    self.start_chore(stream.cancel_for_deleted_users())
         for stream in list(self.progress_requests):
             stream.respond_to_progress_request()
 
@@ -217,13 +254,20 @@ class ServerWatchStream:
         self._member: Member = service.member
         self._hub: WatchHub = service.member.hub
         self._watchers: dict[int, StreamWatcher] = {}
+        self._progress_watchers: dict[StreamWatcher, None] = {}
+        """The watchers that want periodic progress notifications."""
+        self._early_watchers: dict[StreamWatcher, None] = {}
+        """The watchers whose start revision the store may not have reached yet."""
+        self._compacted_count = 0
+        self.users: dict[str, None] = {}
+        """The users who have created watchers."""
         self._next_id = 0
         self._full: deque[Subscription] = deque()
         """Subscriptions whose events were rejected because the buffer was full."""
         self._unread_chunks: list[bytes] = []
         """The chunks of the catch-ups that have filled the buffer. They count in the hub's `unsent` until it drains."""
         self._is_gateway = GATEWAY_METADATA_KEY in call.metadata
-        self._is_resume_scheduled = False
+        self._is_resuming = self._is_notifying = self._awaits_hub = False
         self._unread_responses = 0
         self._is_closed = False
         self.requires_leader = requires_leader(call)
@@ -234,7 +278,7 @@ class ServerWatchStream:
 
     @property
     def wants_progress(self) -> bool:
-        return any(watcher.wants_progress for watcher in self._watchers.values())
+        return bool(self._progress_watchers)
 
     @property
     def ranges(self) -> list[tuple[bytes, bytes]]:
@@ -247,82 +291,87 @@ class ServerWatchStream:
     def on_message(self, payload: bytes) -> None:
         if not self._call.is_active:
             return  # the call was closed while this request was in flight
-        request = decode(pb.WatchRequest, payload, self._call)
-        if request is None:
+        try:
+            request = parse_watch_request(payload)
+        except DecodeError as error:
+            fail_undecodable(self._call, error)
             self._release()
             return
-        match request.WhichOneof("request_union"):
-            case "create_request":
-                self._create(request.create_request)
-            case "cancel_request":
-                self._cancel(request.cancel_request.watch_id)
-            case "progress_request":
-                self.respond_to_progress_request()
+        if isinstance(request, tuple):
+            self._create(request[0] or b"\x00", request[1], request[2])
+        elif isinstance(request, int):
+            self._cancel(request)
+        elif request is Other.PROGRESS:
+            self.respond_to_progress_request()
 
-    def _create(self, request: pb.WatchCreateRequest) -> None:
+    def _create(self, key: bytes, range_end: bytes, options: WatchOptions) -> None:
         """Creates a watcher. A rejected request does not use up an id."""
         authorizer = self._service.authorizer
         user = ""
         if authorizer.auth.is_enabled:
             try:
                 auth_info = authorizer.get_auth_info(self._call)
-                authorizer.auth.check_range(auth_info, request.key or b"\x00", request.range_end)
+                authorizer.auth.check_range(auth_info, key, range_end)
             except EtcdError as rejection:
                 self._reject(_format_go_error(rejection))
                 return
             user = auth_info.user
+            if user:
+                self.users[user] = None
         # Without this, a client could open and close watchers faster than the steps release them.
-        self._service.release_closed_watcher()
-        watcher = StreamWatcher(request, user)
+        if self._service.closed_watchers:
+            self._service.closed_watchers.pop().end(self._hub)
+        start_revision, prev_kv, no_put, no_delete, watch_id, wants_progress, wants_fragments = options
         try:
             subscription = self._hub.subscribe(
-                request.key or b"\x00",
-                request.range_end,
-                request.start_revision,
-                prev_kv=request.prev_kv,
-                no_put=pb.WatchCreateRequest.NOPUT in request.filters,
-                no_delete=pb.WatchCreateRequest.NODELETE in request.filters,
-                receiver=self,
-                tag=watcher,
+                key, range_end, start_revision, prev_kv=prev_kv, no_put=no_put, no_delete=no_delete, receiver=self
             )
         except (WatchRangeEmptyError, CompactedError) as error:
             self._reject(str(error))
             return
-        if request.watch_id in self._watchers and request.watch_id:
+        if not watch_id:
+            watch_id = self._next_id
+            while watch_id in self._watchers:
+                watch_id += 1
+            self._next_id = watch_id + 1
+        elif watch_id in self._watchers:
             self._hub.cancel(subscription)
             self._reject(DUPLICATE_ID)
             return
-        watcher.begin(request.watch_id or self._next_free_id(), subscription)
-        self._watchers[watcher.id] = watcher
-        self._respond(pb.WatchResponse(watch_id=watcher.id, created=True))
-
-    def _next_free_id(self) -> int:
-        while self._next_id in self._watchers:
-            self._next_id += 1
-        self._next_id += 1
-        return self._next_id - 1
+        watcher = StreamWatcher(watch_id, user, wants_fragments, subscription)
+        self._watchers[watch_id] = subscription.tag = watcher
+        if wants_progress:
+            self._progress_watchers[watcher] = None
+        if start_revision > self._hub.revision:
+            self._early_watchers[watcher] = None
+        self._respond(watcher.id_bytes + _CREATED)
 
     def _reject(self, reason: str) -> None:
-        self._respond(pb.WatchResponse(watch_id=FAILED_ID, created=True, canceled=True, cancel_reason=reason))
+        response = pb.WatchResponse(watch_id=FAILED_ID, created=True, canceled=True, cancel_reason=reason)
+        self._respond(response.SerializeToString())
 
     def _cancel(self, watch_id: int) -> None:
         watcher = self._watchers.get(watch_id)
         if watcher is not None:  # requests with an unknown id get no response
             self._drop(watcher)
-            self._respond(pb.WatchResponse(watch_id=watch_id, canceled=True))
+            self._respond(watcher.id_bytes + _CANCELED)
 
     def _drop(self, watcher: StreamWatcher) -> None:
         del self._watchers[watcher.id]
+        self._progress_watchers.pop(watcher, None)
+        self._early_watchers.pop(watcher, None)
+        if watcher.subscription is None:
+            self._compacted_count -= 1
         watcher.end(self._hub)
 
-    def _respond(self, response: pb.WatchResponse) -> None:
+    def _respond(self, body: bytes) -> None:
         """Responds to a create or cancel request. These responses bypass backpressure, so their number is limited."""
         if self._call.buffered_bytes > HIGH_WATER_BYTES:
             self._unread_responses += 1
             if self._unread_responses > MAX_UNREAD_RESPONSES:
                 self.close(TooManyRequestsError())
                 return
-        self._call.send(self._member.header(self._hub.revision), response.SerializeToString())
+        self._call.send(self._member.header(self._hub.revision), body)
 
     def respond_to_progress_request(self) -> None:
         """Responds if every watcher is synced and the buffer is not full.
@@ -332,37 +381,65 @@ class ServerWatchStream:
         waiting_streams = self._service.progress_requests
         has_waited = self in waiting_streams
         waiting_streams.pop(self, None)
-        subscriptions = [w.subscription for w in self._watchers.values() if w.subscription is not None]
-        if len(subscriptions) < len(self._watchers):
+        if self._hub.is_lagging:
+            if not self._awaits_hub:
+                self._awaits_hub = True
+                self._service.start_chore(self._respond_after_lag())
+            return
+        if not self._watchers or self._compacted_count:
             return  # in etcd, a compacted watcher counts as unsynced until the client cancels it
-        behind = [subscription for subscription in subscriptions if not self._hub.is_synced(subscription)]
-        if behind:
+        while self._early_watchers:
+            watcher = self._early_watchers.popitem()[0]
+            if watcher.subscription is not None and watcher.subscription.start_revision > self._hub.revision:
+                self._early_watchers[watcher] = None
+                return
+        if behind := self._hub.find_behind(self):
             if all(subscription.hold is not None for subscription in behind):
                 waiting_streams[self] = None
-        elif subscriptions and (has_waited or self._call.buffered_bytes <= HIGH_WATER_BYTES):
+        elif has_waited or self._call.buffered_bytes <= HIGH_WATER_BYTES:
             self._call.send(self._member.header(self._hub.revision), _id_bytes(FAILED_ID))
+
+    def _respond_after_lag(self) -> Chore:
+        while self._hub.is_lagging:
+            yield 1
+        self._awaits_hub = False
+        self.respond_to_progress_request()
 
     def notify_progress(self) -> None:
         """Sends the periodic notification to watchers that requested it and have received nothing since the last one."""
-        if self._call.buffered_bytes > HIGH_WATER_BYTES:
-            return
-        for watcher in self._watchers.values():
-            if not watcher.wants_progress or watcher.subscription is None:
-                continue
-            if not watcher.has_received and self._hub.is_synced(watcher.subscription):
-                self._call.send(self._member.header(self._hub.revision), watcher.id_bytes)
-            watcher.has_received = False
+        if self._progress_watchers and not self._is_notifying:
+            self._is_notifying = True
+            self._service.start_chore(self._notify())
 
-    def cancel_for_deleted_users(self) -> None:
+    def _notify(self) -> Chore:
+        watchers = list(self._progress_watchers)
+        for start in range(0, len(watchers), STEP_WATCHERS):
+            while self._hub.is_lagging:
+                yield 1
+            if self._call.buffered_bytes > HIGH_WATER_BYTES:
+                break
+            header = self._member.header(self._hub.revision)
+            step = watchers[start : start + STEP_WATCHERS]
+            for watcher in step:
+                if not watcher.has_received and watcher.subscription and self._hub.is_synced(watcher.subscription):
+                    self._call.send(header, watcher.id_bytes)
+                watcher.has_received = False
+            yield len(step)
+        self._is_notifying = False
+
+    def cancel_for_deleted_users(self) -> Chore:
         """Cancels the watchers of deleted users. (As in etcd, an open watch survives the loss of the read permission.)"""
-        auth = self._service.authorizer.auth
-        for watcher in list(self._watchers.values()):
-            if not self._call.is_active:
-                return  # too many unread responses have closed the stream
-            if watcher.user and auth.is_enabled and not auth.has_user(watcher.user):
-                self._drop(watcher)
-                reason = _format_go_error(PermissionDeniedError())
-                self._respond(pb.WatchResponse(watch_id=watcher.id, canceled=True, cancel_reason=reason))
+        deleted = [user for user in self.users if not self._member.auth.has_user(user)]
+        for user in deleted:
+            del self.users[user]
+        reason = _format_go_error(PermissionDeniedError())
+        for step in batched(list(self._watchers.values()), STEP_WATCHERS, strict=False):
+            for watcher in step:
+                if watcher.user in deleted and self._watchers.get(watcher.id) is watcher:
+                    self._drop(watcher)
+                    response = pb.WatchResponse(watch_id=watcher.id, canceled=True, cancel_reason=reason)
+                    self._respond(response.SerializeToString())
+            yield len(step)
 
     # ---- the hub's EventReceiver ----
 
@@ -422,6 +499,7 @@ class ServerWatchStream:
         """Cancels a watcher whose revision was compacted. Its ID stays reserved until the client cancels it."""
         watcher: StreamWatcher = subscription.tag
         watcher.subscription = None
+        self._compacted_count += 1
         if self._is_closed:
             return
         canceled = pb.WatchResponse(watch_id=watcher.id, canceled=True, compact_revision=compact_revision)
@@ -435,23 +513,22 @@ class ServerWatchStream:
     def on_drain(self) -> None:
         self._unread_responses = 0
         self._forget_unread_chunks()
-        if not self._is_resume_scheduled:
-            self._resume_watchers()
+        if self._full and not self._is_resuming:
+            self._is_resuming = True
+            self._service.start_chore(self._resume_watchers())
 
     def _forget_unread_chunks(self) -> None:
         self._hub.unsent.remove(self._unread_chunks)
         self._unread_chunks.clear()
 
-    def _resume_watchers(self) -> None:
+    def _resume_watchers(self) -> Chore:
         """Resumes the watchers that have waited longest, and further ones in each turn until the buffer is full again."""
-        self._is_resume_scheduled = False
-        if self._call.buffered_bytes > HIGH_WATER_BYTES:
-            return  # `on_drain` follows
-        for _ in range(min(len(self._full), MAX_RESUMES_PER_TURN)):
-            self._hub.resume(self._full.popleft())
-        if self._full:
-            self._is_resume_scheduled = True
-            self._member.deferred_calls.append(self._resume_watchers)
+        while self._full and self._call.buffered_bytes <= HIGH_WATER_BYTES:  # otherwise `on_drain` follows
+            count = min(len(self._full), STEP_WATCHERS)
+            for _ in range(count):
+                self._hub.resume(self._full.popleft())
+            yield count
+        self._is_resuming = False
 
     def on_cancel(self) -> None:
         self._release()
@@ -464,5 +541,7 @@ class ServerWatchStream:
         self._is_closed = True
         self._service.unregister(self, self._watchers.values())
         self._watchers.clear()
+        self._progress_watchers.clear()
+        self._early_watchers.clear()
         self._full.clear()
         self._forget_unread_chunks()

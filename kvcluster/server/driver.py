@@ -41,6 +41,7 @@ from kvcluster.server.lease_clock import LeaseClock
 from kvcluster.server.start_gate import StartGate
 from kvcluster.support.concurrency.failed_checks import report_bug
 from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.concurrency.turn_budget import TurnBudget
 from kvcluster.support.process.free_memory import MemoryTrimmer
 from kvcluster.support.timing.unpatched import monotonic
 
@@ -56,6 +57,10 @@ MAX_READIES = 64
 
 A request needs only a few, so the limit matters only for long chains, such as revocations.
 """
+TURN_FRAMES = 2000
+"""Limit on the frames and messages that all connections together handle in a turn: some tens of milliseconds of work."""
+TURN_WATCH_REQUESTS = 1000
+"""Limit on the requests of all watch streams in a turn. They wait apart, so that no other request waits behind them."""
 STALLED_TICKS = 3
 """A leader that has not ticked for this long must confirm that it still leads before it renews a lease (etcd: isActive).
 
@@ -112,6 +117,8 @@ class Driver:
         """The number of successful and failed /health checks."""
         self.tick_s = tick_s
         self.loop = asyncio.get_running_loop()
+        self.input_budget = TurnBudget(TURN_FRAMES, self.loop.call_soon)
+        self.watch_budget = TurnBudget(TURN_WATCH_REQUESTS, self.loop.call_soon)
         self.lease_clock = LeaseClock(self.loop.time, member.config.tick_ms)
         """The time of leases. A test cluster replaces it before `start`."""
         member.lessor.since_tick_us = lambda: self.lease_clock.since_tick_us()  # noqa: PLW0108 - it may be replaced

@@ -138,7 +138,6 @@ class EventBatch:
 
 def collect_batches(
     subscriptions: Sequence[Subscription],
-    table: GroupTable,
     view: ReadView,
     revisions: range,
     limits: CatchUpLimits,
@@ -163,7 +162,10 @@ def collect_batches(
 
     low, high = _span(by_group)
     with_prev = any(group.prev_kv or group.as_records for group in by_group)
-    only_group = tuple(by_group) if len(by_group) == 1 else ()  # it matches all selected events
+    # The hub's table may have a million other groups that match an event.
+    table = GroupTable()
+    by_match = {table.get_or_create(group.identity): batches for group, batches in by_group.items()}
+    only_group = tuple(by_match) if len(by_match) == 1 else ()  # it matches all selected events
     unfinished = list(portions.values())  # Closed batches are removed only from its end.
     end = end_of_small = revisions.stop
     size_bytes = 0
@@ -173,7 +175,7 @@ def collect_batches(
             break
         for event in events:
             groups = only_group or table.find(event.kv.key)
-            size_bytes += _add(event, revision, groups, by_group, limits.max_batch_bytes, cache)
+            size_bytes += _add(event, revision, groups, by_match, limits.max_batch_bytes, cache)
         while unfinished and unfinished[-1].is_closed:
             unfinished.pop()
         if not unfinished or size_bytes >= limits.max_round_bytes:
@@ -209,8 +211,6 @@ def _add(
     size_bytes = 0
     is_delete = event.type == DELETE
     for group in groups:
-        if group not in by_group:
-            continue
         is_filtered = group.no_delete if is_delete else group.no_put
         piece: bytes | Event | None = event if group.as_records else None
         for portion in by_group[group]:

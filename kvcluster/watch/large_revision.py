@@ -68,20 +68,21 @@ def _count_bytes(kv: KeyValue, prev: KeyValue | None) -> int:
 def find_groups(batches: Iterable[Sequence[KeyValue]], table: GroupTable) -> Steps[list[WatcherGroup]]:
     """Returns the groups that want at least one of the records. `batches` has the records of each step."""
     groups: dict[WatcherGroup, None] = {}
-    last_matches: tuple[WatcherGroup, ...] = ()
-    was_put = False
+    last_parts: dict[int, tuple[bool, tuple[WatcherGroup, ...]]] = {}
     for kvs in batches:
         for kv in kvs:
-            matches = table.find(kv.key)
             is_put = kv.version > 0
-            # Neighbors usually match the same groups, so a thousand overlapping ranges are not visited for every key.
-            if matches == last_matches and is_put == was_put:
-                continue
-            last_matches, was_put = matches, is_put
-            for group in matches:
-                if not (group.no_put if is_put else group.no_delete):
-                    groups[group] = None
-            yield len(matches)
+            for number, matches in enumerate(table.find_in_parts(kv.key)):
+                # Neighbors usually match the same groups, so a thousand overlapping ranges are not visited for every key.
+                if last_parts.get(number) == (is_put, matches):
+                    if number:
+                        yield RECORD_COST
+                    continue
+                last_parts[number] = is_put, matches
+                for group in matches:
+                    if not (group.no_put if is_put else group.no_delete):
+                        groups[group] = None
+                yield len(matches) * RECORD_COST // 8
         yield RECORD_COST * len(kvs)
     return list(groups)
 

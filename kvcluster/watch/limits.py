@@ -8,6 +8,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final
 
+from kvcluster.steps import TURN_COST
+
 MAX_HOLD_S: Final = 10
 """A member's `hold_ticks`, in seconds. It has the same reasons as the MAX_STALL_S of a RangeStream.
 
@@ -39,6 +41,9 @@ class CatchUpLimits:
             beyond it are encoded again when such a watcher has room.
         hold_ticks: How long after a large revision no compaction affects the watchers that were synced before it. After
             that, those that have not caught up are unsynced watchers like any other.
+        turn_cost: The budget for serving synced watchers, from one `catch_up` to the next (fanout.py).
+        max_waiting_events: The published events that wait for that budget. Further revisions are not kept: all synced
+            watchers become unsynced, and read them from the history.
     """
 
     max_batch_revisions: int = 1000
@@ -56,9 +61,17 @@ class CatchUpLimits:
     max_kept_bytes: int = 64 * 1024 * 1024
     # MAX_HOLD_S, with the default tick of 100 ms.
     hold_ticks: int = 100
+    turn_cost: int = TURN_COST
+    # Some seconds of writes at the highest rate.
+    max_waiting_events: int = 100_000
 
     def __post_init__(self) -> None:
         sizes = (self.max_batch_revisions, self.max_watchers_per_round, self.max_batch_bytes, self.max_round_bytes)
-        sizes_in_memory = (self.max_unsent_bytes, self.max_queued_revisions, self.max_kept_bytes)
-        if min(*sizes, *sizes_in_memory, self.max_round_events, self.hold_ticks) < 1:
+        sizes_in_memory = (
+            self.max_unsent_bytes,
+            self.max_queued_revisions,
+            self.max_kept_bytes,
+            self.max_waiting_events,
+        )
+        if min(*sizes, *sizes_in_memory, self.max_round_events, self.hold_ticks, self.turn_cost) < 1:
             raise ValueError(f"every watch limit must be at least 1: {self}")

@@ -23,7 +23,9 @@ Upstream: server/storage/mvcc/watcher_group.go.
 from __future__ import annotations
 
 from bisect import bisect_right
-from operator import itemgetter
+from collections.abc import Iterable
+from itertools import chain
+from operator import itemgetter, methodcaller
 from typing import Any, Final
 
 from kvcluster.mvcc import FROM_KEY
@@ -104,16 +106,17 @@ class _Node:
         del self.children[position], self.firsts[position], self.ends[position]
         self._forget_matches()
 
-    def split(self) -> _Node:
-        """Moves the upper half of the entries to a new node, and returns that node."""
+    def split(self) -> tuple[_Node, _Node]:
+        """Returns two new nodes with half of the entries each. This one is not changed: a look-up may be paused at it."""
         half = len(self.children) // 2
-        upper = _Node()
-        upper.children = self.children[half:]
-        upper.firsts = self.firsts[half:]
-        upper.ends = self.ends[half:]
-        del self.children[half:], self.firsts[half:], self.ends[half:]
-        self._forget_matches()
-        return upper
+        return self._copy(slice(half)), self._copy(slice(half, None))
+
+    def _copy(self, part: slice) -> _Node:
+        node = _Node()
+        node.children = self.children[part]
+        node.firsts = self.firsts[part]
+        node.ends = self.ends[part]
+        return node
 
     def _forget_matches(self) -> None:
         self._bounds = None
@@ -133,55 +136,82 @@ class GroupTable:
 
     def find(self, key: bytes) -> tuple[WatcherGroup, ...]:
         """Returns the groups that match `key`: single-key groups in order of creation, then ranges by their identity."""
+        return tuple(chain.from_iterable(self.find_in_parts(key)))
+
+    def find_in_parts(self, key: bytes) -> Iterable[tuple[WatcherGroup, ...]]:
+        """Returns the result of `find` in parts of about a node's size, each of which is computed when it is read.
+
+        The table may change between two parts. A group that is added or removed meanwhile may or may not be found.
+        """
         exact = self._exact.get(key, ())
         if not self._root.children:
-            return exact
-        matches = self._root.match(key)
-        height = self._height
-        while height:
+            return (exact,)
+        if not self._height:
+            return (exact + self._root.match(key),)
+        nodes = self._root.match(key)
+        for _ in range(self._height - 1):
             children: list[Any] = []
-            for node in matches:
+            for node in nodes:
                 children += node.match(key)
-            matches = tuple(children)
-            height -= 1
-        return exact + matches
+            nodes = tuple(children)
+        if len(nodes) == 1:
+            return (exact + nodes[0].match(key),)
+        return chain((exact,), map(methodcaller("match", key), nodes))
 
-    def add(self, group: WatcherGroup) -> None:
-        """Adds a group. No group in the table may have the same identity."""
-        if not group.range_end:
-            self._exact[group.key] = (*self._exact.get(group.key, ()), group)
-            return
-        node, ancestors = self._find_leaf(group)
-        node.insert(bisect_right(node.firsts, group.identity), group, group.identity, group.range_end)
+    def list_groups(self) -> list[WatcherGroup]:
+        level: list[Any] = [self._root]
+        for _ in range(self._height + 1):
+            level = list(chain.from_iterable([node.children for node in level]))
+        return [*chain.from_iterable(self._exact.values()), *level]
+
+    def get_or_create(self, identity: GroupKey) -> WatcherGroup:
+        """Returns the group with this identity. If the table has none, it is added."""
+        key, range_end = identity[0], identity[1]
+        if not range_end:
+            groups = self._exact.get(key, ())
+            for group in groups:
+                if group.identity == identity:
+                    return group
+            group = WatcherGroup(identity)
+            self._exact[key] = groups + (group,)  # noqa: RUF005 - unpacking builds a list first
+            return group
+        node, ancestors = self._find_leaf(identity)
+        position = bisect_right(node.firsts, identity)
+        if position and node.firsts[position - 1] == identity:
+            existing: WatcherGroup = node.children[position - 1]
+            return existing
+        group = WatcherGroup(identity)
+        node.insert(position, group, identity, range_end)
         # On the way up, split the nodes that are too large, and widen the intervals.
         for parent, position in reversed(ancestors):
-            end = parent.ends[position]
             if len(node.children) > self._max_node_entries:
-                parent.insert_node(position + 1, node.split())
-                end = node.find_end()
-            elif FROM_KEY in (end, group.range_end):
-                end = FROM_KEY
+                parent.delete(position)
+                for half in reversed(node.split()):
+                    parent.insert_node(position, half)
             else:
-                end = max(end, group.range_end)
-            parent.set_interval(position, node.firsts[0], end)
+                end = parent.ends[position]
+                if end != FROM_KEY and (range_end > end or range_end == FROM_KEY):
+                    parent.set_interval(position, node.firsts[0], range_end)
+                elif node.firsts[0] is identity:
+                    parent.set_interval(position, identity, end)
+                else:
+                    return group  # the intervals above contain this one
             node = parent
         if len(node.children) > self._max_node_entries:
-            upper = node.split()
             self._root = _Node()
-            self._root.insert_node(0, node)
-            self._root.insert_node(1, upper)
+            for half in reversed(node.split()):
+                self._root.insert_node(0, half)
             self._height += 1
+        return group
 
     def remove(self, group: WatcherGroup) -> None:
         """Removes a group, which must be in the table."""
         if not group.range_end:
-            remaining = tuple(other for other in self._exact[group.key] if other is not group)
-            if remaining:
-                self._exact[group.key] = remaining
-            else:
-                del self._exact[group.key]
+            groups = self._exact.pop(group.key)
+            if len(groups) > 1:
+                self._exact[group.key] = tuple([other for other in groups if other is not group])
             return
-        node, ancestors = self._find_leaf(group)
+        node, ancestors = self._find_leaf(group.identity)
         node.delete(node.children.index(group))
         # On the way up, remove the empty nodes, and narrow the intervals.
         for parent, position in reversed(ancestors):
@@ -189,6 +219,8 @@ class GroupTable:
                 end = parent.ends[position]
                 if end == group.range_end:
                     end = node.find_end()
+                elif node.firsts[0] is parent.firsts[position]:
+                    return  # no interval changes
                 parent.set_interval(position, node.firsts[0], end)
             else:
                 parent.delete(position)
@@ -197,13 +229,13 @@ class GroupTable:
             self._root = self._root.children[0]
             self._height -= 1
 
-    def _find_leaf(self, group: WatcherGroup) -> tuple[_Node, list[tuple[_Node, int]]]:
+    def _find_leaf(self, identity: GroupKey) -> tuple[_Node, list[tuple[_Node, int]]]:
         """Returns the leaf to which a group belongs, and the path from the root: each node and the position taken in it."""
         node = self._root
         ancestors = []
         for _ in range(self._height):
             # The search skips the first entry, which also takes the groups that sort before all others.
-            position = bisect_right(node.firsts, group.identity, 1) - 1
+            position = bisect_right(node.firsts, identity, 1) - 1
             ancestors.append((node, position))
             node = node.children[position]
         return node, ancestors

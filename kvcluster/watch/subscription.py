@@ -8,18 +8,14 @@ Upstream: watcher in server/storage/mvcc/watchable_store.go, and watcher_group.g
 
 from __future__ import annotations
 
-from bisect import bisect_left, insort
 from enum import Enum
-from operator import attrgetter
 from typing import Any, Protocol
 
 from kvcluster.mvcc import ReadView
 from kvcluster.watch.responses import PartialResponse
 
 GroupKey = tuple[bytes, bytes, bool, bool, bool, bool]
-"""The identity of a WatcherGroup: the arguments that it was created with."""
-
-_order = attrgetter("order")
+"""The identity of a WatcherGroup: key, range_end, prev_kv, no_put, no_delete and as_records."""
 
 
 class EventReceiver(Protocol):
@@ -64,14 +60,16 @@ class Hold:
         view: A pinned view, which no later compaction affects.
         end_tick: The hub's tick at which the hold ends.
         subscriptions: The watchers that have not caught up yet.
+        is_filling: Whether watchers are still being added, so that the hold lasts even without any.
     """
 
-    __slots__ = ("view", "end_tick", "subscriptions")
+    __slots__ = ("view", "end_tick", "subscriptions", "is_filling")
 
     def __init__(self, view: ReadView, end_tick: int) -> None:
         self.view = view
         self.end_tick = end_tick
         self.subscriptions: dict[Subscription, None] = {}
+        self.is_filling = False
 
 
 class Subscription:
@@ -91,7 +89,6 @@ class Subscription:
         "receiver",
         "tag",
         "group",
-        "order",
         "start_revision",
         "state",
         "next_revision",
@@ -107,17 +104,15 @@ class Subscription:
         receiver: EventReceiver,
         tag: Any,
         group: WatcherGroup,
-        order: int,
         start_revision: int,
         next_revision: int,
     ) -> None:
         self.receiver = receiver
         self.tag = tag
         self.group = group
-        self.order = order
         self.start_revision = start_revision
         self.state = WatcherState.GONE
-        self.next_revision = next_revision  # used only while future or unsynced: a synced watcher is always up to date
+        self.next_revision = next_revision  # it stays as it is while the watcher is synced
         self.is_full = False
         self.hold: Hold | None = None
         self.queued_revisions = 0
@@ -140,33 +135,14 @@ class WatcherGroup:
         "as_records",
         "synced",
         "size",
-        "pending",
-        "pending_revision",
         "identity",
     )
 
-    def __init__(
-        self, key: bytes, range_end: bytes, prev_kv: bool, no_put: bool, no_delete: bool, as_records: bool = False
-    ) -> None:
-        self.identity: GroupKey = (key, range_end, prev_kv, no_put, no_delete, as_records)
-        self.key = key
-        self.range_end = range_end
-        self.prev_kv = prev_kv
-        self.no_put = no_put
-        self.no_delete = no_delete
-        self.as_records = as_records
-        self.synced: list[Subscription] = []  # in order of creation
+    def __init__(self, identity: GroupKey) -> None:
+        self.identity = identity
+        self.key, self.range_end, self.prev_kv, self.no_put, self.no_delete, self.as_records = identity
+        self.synced: dict[Subscription, None] = {}  # in the order in which they became synced
         self.size = 0  # number of its subscriptions, in any state
-        self.pending: list[Any] = []  # events that are published and not flushed: bytes or Events
-        self.pending_revision = 0  # revision of the last pending event
-
-    def add_synced(self, subscription: Subscription) -> None:
-        insort(self.synced, subscription, key=_order)
-
-    def remove_synced(self, subscription: Subscription) -> None:
-        position = bisect_left(self.synced, subscription.order, key=_order)
-        assert self.synced[position] is subscription
-        del self.synced[position]
 
     def __repr__(self) -> str:
         return f"[{self.key!r}, {self.range_end!r})" if self.range_end else repr(self.key)

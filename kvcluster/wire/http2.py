@@ -539,6 +539,16 @@ class Http2:
         if self._overhead_frames:
             self._overhead_frames -= min(self._overhead_frames, frame_count)
 
+    @property
+    def has_overhead(self) -> bool:
+        """Whether `decay_overhead` has work."""
+        return self._overhead_frames > 0
+
+    @property
+    def has_partial_headers(self) -> bool:
+        """Whether `check_header_block` has work."""
+        return self._partial_headers is not None
+
     def check_header_block(self) -> None:
         """Closes the connection if the peer does not complete a header block, which no other frame may interrupt."""
         if self._partial_headers is None or self.is_closed:

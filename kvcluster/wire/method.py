@@ -108,11 +108,13 @@ class RpcMethod:
     """A gRPC method. `kind` is UNARY, SERVER_STREAM or BIDI.
 
     `is_bulk` marks a SERVER_STREAM that sends as fast as its client reads, and then ends (WireLimits.max_bulk_streams).
+    `can_wait` marks a BIDI method whose messages wait while the server is busy, so that other calls overtake them (waiting.py).
     """
 
     kind: int
     handler: Callable[..., Any]
     is_bulk: bool = False
+    can_wait: bool = False
 
 
 Methods = Mapping[bytes, RpcMethod]

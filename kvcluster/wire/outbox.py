@@ -55,7 +55,7 @@ class Outbox:
     """The output buffer of one connection.
 
     Args:
-        on_output: Called when output becomes available.
+        on_output: Called when output becomes available, or begins to be queued.
         on_ended: Called with a stream whose END_STREAM flag was sent.
         on_drain: Called with a stream whose queue has fallen below LOW_WATER_BYTES after being above HIGH_WATER_BYTES.
     """
@@ -220,6 +220,8 @@ class Outbox:
         """Adds chunks with a total size of `size_bytes` to the stream's queue."""
         if stream.queue is None:
             stream.queue = deque()
+        if not self.queued_bytes and not self.output:
+            self.on_output()  # the owner limits what its connections have queued
         stream.queue.extend(filter(None, chunks))  # an empty chunk at the end would wait for a window
         stream.queued_bytes += size_bytes
         self.queued_bytes += size_bytes

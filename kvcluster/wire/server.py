@@ -13,6 +13,7 @@ with INTERNAL and `on_bug` is called; other calls of the connection are not affe
 Backpressure: a complete request is *deferred* while too many responses are unsent (backlog.py) or too many bulk streams run.
 `take_output` starts it when there is room. If the deferred requests grow large, the client gets no window for more.
 Requests that are not complete yet have limits of their own (unfinished.py).
+The messages of a watch stream wait while the server is busy (waiting.py).
 
 With `on_http`, a stream whose content type is not gRPC's becomes an HttpCall, which shares these limits with the gRPC calls.
 
@@ -21,10 +22,12 @@ Upstream: grpc-go's internal/transport/http2_server.go and server.go.
 
 from __future__ import annotations
 
+import math
 from collections import OrderedDict, deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import islice
 from typing import Final
 
 from kvcluster.wire import codes, frames
@@ -40,6 +43,7 @@ from kvcluster.wire.messages import InvalidMessage, ResponseFrames, send_message
 from kvcluster.wire.metadata import Metadata, decode_metadata, parse_timeout
 from kvcluster.wire.method import BIDI, UNARY, Methods, RpcMethod, ServerStreamHandler
 from kvcluster.wire.unfinished import IncomingCall, UnfinishedCalls
+from kvcluster.wire.waiting import FRAME_BYTES, SMALL_INPUT_BYTES, WaitingInput
 
 _RESPONSE_HEADER_FIELDS: Final = ((b":status", b"200"), (b"content-type", b"application/grpc"))
 _RESPONSE_HEADERS: Final = encode_block(_RESPONSE_HEADER_FIELDS)
@@ -100,6 +104,7 @@ class ServerCall(IncomingCall):
         "_is_gzip",
         "_is_read_only",
         "_started_s",
+        "_waiting",
     )
 
     def __init__(
@@ -139,6 +144,7 @@ class ServerCall(IncomingCall):
         self._is_gzip = headers.is_gzip
         self._is_read_only = False
         self._started_s = connection.received_s
+        self._waiting: deque[tuple[bytes, bool]] | None = None  # the data and END_STREAM of the frames that wait
 
     @property
     def is_active(self) -> bool:
@@ -400,6 +406,8 @@ class ServerConnection(Http2Handler):
         server_backlog: ServerBacklog | None = None,
         # The unfinished requests of all connections of the server.
         server_intake: ServerIntake | None = None,
+        # The budget for streams that can wait. Without it, none waits.
+        waiting_input: WaitingInput | None = None,
         # Called for each ping with: whether anything was sent since the last one, and whether calls are open. If it returns
         # False, the connection is closed with "too_many_pings".
         allow_ping: Callable[[bool, bool], bool] | None = None,
@@ -407,6 +415,7 @@ class ServerConnection(Http2Handler):
         on_http: Callable[[ServerConnection, HttpCall], ServerStreamHandler | None] | None = None,
     ) -> None:
         self._on_http = on_http
+        self._waiting_input = waiting_input
         self.peer = peer
         self.common_name = common_name
         self.clock = clock
@@ -466,29 +475,34 @@ class ServerConnection(Http2Handler):
         """Whether a graceful shutdown has begun, and the last call has ended."""
         return self._is_draining and not self.call_count
 
-    def expire(self, now_s: float) -> None:
+    def expire(self, now_s: float) -> float:
         """Fails the calls whose deadline (grpc-timeout) has passed. `now_s` is the time of any monotonic clock.
 
         A deadline counts from the first `expire` after the call's start, so it may be late by the interval between
         them. Each `expire` also lowers the client's count of overhead frames.
+
+        Returns the time before which no further `expire` is needed, unless input arrives.
         """
         self.http2.decay_overhead()
-        if not self._timed:
-            return
+        due_s = now_s if self.http2.has_overhead or self._is_draining else math.inf
         for call in list(self._timed.values()):
-            if call.deadline_s is None and call.timeout_s is not None:
+            if call.deadline_s is None:
+                assert call.timeout_s is not None
                 call.deadline_s = now_s + call.timeout_s
-            elif call.deadline_s is not None and call.deadline_s <= now_s:
+            elif call.deadline_s <= now_s:
                 self._reject(call, codes.DEADLINE_EXCEEDED, "context deadline exceeded")
+                continue
+            due_s = min(due_s, call.deadline_s)
+        return due_s
 
     def clear_deadline(self, call: ServerCall) -> None:
         self._timed.pop(call.id, None)
 
-    def connection_lost(self) -> None:
-        """Handles a closed socket: cancels every open call."""
+    def connection_lost(self, max_calls: int | None = None) -> None:
+        """Handles a closed socket: cancels the open calls. With `max_calls`, call it again while `call_count` is above 0."""
         self.http2.is_closed = True
         self._unfinished.release_grants()
-        for call in list(self.http2.streams.values()):
+        for call in list(islice(self.http2.streams.values(), max_calls)):
             self.http2.forget(call)
             self._cancel(call)
 
@@ -741,13 +755,62 @@ class ServerConnection(Http2Handler):
             except Exception as error:  # a bug in the service must not affect other calls
                 self._report_bug(stream, error)
             return
+        waiting = self._waiting_input
+        if not method.can_wait or waiting is None:
+            self._receive_messages(stream, method, data, end_stream)
+        elif stream._waiting is None and (waiting.budget.left > 0 or waiting.size_bytes > waiting.limit_bytes):
+            waiting.budget.spend(self._receive_messages(stream, method, data, end_stream))
+        else:
+            self._put_aside(stream, waiting, data, end_stream)
+
+    def _put_aside(self, stream: ServerCall, waiting: WaitingInput, data: bytes, end_stream: bool) -> None:
+        if stream._waiting is None:
+            stream._waiting = deque()
+            retry = partial(self._continue_waiting, stream, waiting)
+            waiting.budget.wait(retry, is_small=len(data) <= SMALL_INPUT_BYTES)
+        self.http2.hold(stream)
+        stream._waiting.append((data, end_stream))
+        max_bytes = max(waiting.size_bytes, waiting.limit_bytes)
+        waiting.size_bytes += FRAME_BYTES + len(data)
+        while waiting.size_bytes > max_bytes:
+            self._receive_waiting(stream, waiting)
+
+    def _receive_waiting(self, stream: ServerCall, waiting: WaitingInput) -> None:
+        """Handles the oldest waiting frame of a stream, or drops it if the call is complete."""
+        assert stream._waiting and stream._method is not None
+        data, end_stream = stream._waiting.popleft()
+        waiting.size_bytes -= FRAME_BYTES + len(data)
+        if stream.is_active and not self.http2.is_closed:
+            waiting.budget.spend(self._receive_messages(stream, stream._method, data, end_stream))
+
+    def _continue_waiting(self, stream: ServerCall, waiting: WaitingInput) -> None:
+        while stream._waiting and waiting.budget.left > 0:
+            self._receive_waiting(stream, waiting)
+        if stream._waiting:
+            waiting.budget.wait(partial(self._continue_waiting, stream, waiting), is_small=False)
+        else:
+            stream._waiting = None
+        if not stream.is_active or self.http2.is_closed:
+            return
+        if stream._waiting is None and not self._is_overloaded(stream):
+            self.http2.release(stream)
+        self._unfinished.update([stream])
+        self._on_output()  # the owner must give the service a turn
+
+    def _is_overloaded(self, stream: ServerCall) -> bool:
+        """Returns whether a stream must get no window for requests, because each may add a response that is not read."""
+        return stream.is_slow and self.http2.outbox.queued_bytes > self._limits.max_queued_bytes
+
+    def _receive_messages(self, stream: ServerCall, method: RpcMethod, data: bytes, end_stream: bool) -> int:
+        """Handles the data of a frame. Returns what that has cost, in the unit of `Http2.handled_count`."""
+        count_before = self.http2.handled_count
         try:
             messages = stream.receive_data(data, self._limits.max_message_bytes, stream._is_gzip) if data else ()
             if method.kind != BIDI:
                 self._receive_request(stream, method, messages, end_stream)
-                return
-            if messages and stream.is_slow and self.http2.outbox.queued_bytes > self._limits.max_queued_bytes:
-                self.http2.hold(stream)  # each request may add a response; `on_drain` releases the stream
+                return 0
+            if messages and stream.is_slow and self._is_overloaded(stream):
+                self.http2.hold(stream)  # `on_drain` releases the stream
             if messages and stream.is_unfinished:
                 self._unfinished.remove(stream)  # the next message needs a grant of its own
             if stream.partial is None and not stream.is_unfinished and not self.http2.is_throttled:
@@ -762,6 +825,7 @@ class ServerConnection(Http2Handler):
             self._reject(stream, invalid.code, str(invalid))
         except Exception as error:  # a bug in the service
             self._report_bug(stream, error)
+        return self.http2.handled_count - count_before + 1
 
     def _decompress(self, prefixed: bytes) -> bytes:
         """Returns the content of a message of a call with gzip, and counts the work. Raises InvalidMessage."""

@@ -343,7 +343,8 @@ class Simulation:
             member = self.hosts[id].member
             revision = revisions[f"member {id}"] = 0 if member is None else member.store.revision
             if member is not None:
-                revisions[f"the watches of member {id}"] = 0 if member.hub.count(WatcherState.UNSYNCED) else revision
+                is_behind = member.hub.is_lagging or member.hub.count(WatcherState.UNSYNCED)
+                revisions[f"the watches of member {id}"] = 0 if is_behind else revision
         return revisions
 
     def _settle(self) -> None:

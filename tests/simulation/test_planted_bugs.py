@@ -102,8 +102,8 @@ def notify_only_leaders_of_new_members(patch: pytest.MonkeyPatch) -> None:
 
 def skip_events_of_slow_watchers(patch: pytest.MonkeyPatch) -> None:
     """A watcher that was full continues after the events that it could not accept (etcd#17529)."""
-    mark_unsynced = WatchHub._mark_unsynced
-    patch.setattr(WatchHub, "_mark_unsynced", lambda self, full, revision: mark_unsynced(self, full, self.revision + 1))
+    fall_behind = WatchHub._fall_behind
+    patch.setattr(WatchHub, "_fall_behind", lambda self, watcher, revision: fall_behind(self, watcher, revision + 1))
 
 
 def send_old_events_to_watchers_of_future_revisions(patch: pytest.MonkeyPatch) -> None:

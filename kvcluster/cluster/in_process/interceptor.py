@@ -180,7 +180,12 @@ class Interceptor:
         if path.startswith(b"/grpc.") or name not in REQUEST_TYPES:
             return method
         if method.kind != UNARY:
-            return RpcMethod(method.kind, partial(_Stream, self, member, driver, name, method.handler), method.is_bulk)
+            return RpcMethod(
+                method.kind,
+                partial(_Stream, self, member, driver, name, method.handler),
+                method.is_bulk,
+                method.can_wait,
+            )
         log, serve, record = self.log, method.handler, self.log.add_arrival
         max_bytes = -1 if name in (*LEASE_METHODS, "Authenticate") else MAX_ARRIVAL_BYTES
         auth = driver.member.auth

@@ -66,6 +66,9 @@ MAX_UNREAD_BYTES = 16 * 1024 * 1024
 
 It is far above what backpressure leaves in the buffer (HIGH_WATER_BYTES and one delivery).
 """
+DOCUMENT_COST = 2
+"""Converting a document of a stream takes as long as this many requests of a gRPC watch stream (`Driver.watch_budget`)."""
+WATCH_PATH = b"/etcdserverpb.Watch/Watch"
 
 _PATHS: dict[str, tuple[str, ...]] = {
     "KV": ("Range kv/range", "Put kv/put", "DeleteRange kv/deleterange", "Txn kv/txn", "Compact kv/compaction"),
@@ -401,6 +404,8 @@ class Gateway:
     ) -> None:
         """Writes responses, one per line, until the call completes."""
         while (chunks := await call.responses.get()) is not None:
+            if route.path == WATCH_PATH:
+                await self._driver.watch_budget.take(DOCUMENT_COST, is_small=call.responses.empty())
             await self._driver.wait_resumed()
             size_bytes = sum(map(len, chunks))
             if size_bytes <= LARGE_BYTES:
@@ -442,6 +447,8 @@ class Gateway:
             async for chunk in body_chunks:
                 for document in splitter.feed(chunk):
                     on_document()
+                    if route.path == WATCH_PATH:
+                        await self._driver.watch_budget.take(DOCUMENT_COST, is_small=not count)
                     payload = parse_request(route.request_class, document)
                     self._check_size(payload)
                     if call.buffered_bytes > MAX_UNREAD_BYTES:

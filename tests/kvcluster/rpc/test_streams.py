@@ -11,7 +11,7 @@ from kvcluster import pb
 from kvcluster.member import LeaseResponse
 from kvcluster.member.leader_requests import LeaderRequests
 from kvcluster.rpc.snapshot import MAX_STALL_S
-from kvcluster.rpc.watch import MAX_RELEASES_PER_TURN
+from kvcluster.rpc.watch import TURN_WATCHERS
 from kvcluster.server import describe_backup, extract_database
 from kvcluster.wire import HIGH_WATER_BYTES
 
@@ -37,13 +37,13 @@ def compact(bench: Bench, revision: int) -> None:
 def test_closed_streams_release_a_limited_number_of_watchers_per_turn(bench: Bench) -> None:
     streams = [bench.watch() for _ in range(5)]
     for stream in streams:
-        for _ in range(MAX_RELEASES_PER_TURN // 2):
+        for _ in range(TURN_WATCHERS // 2):
             stream.create(b"a")
     for stream in streams:
         stream.handler.on_cancel()
-    assert len(bench.member.hub) == 1.5 * MAX_RELEASES_PER_TURN
+    assert len(bench.member.hub) == 1.5 * TURN_WATCHERS
     assert bench.member.background()
-    assert len(bench.member.hub) == 0.5 * MAX_RELEASES_PER_TURN
+    assert len(bench.member.hub) == 0.5 * TURN_WATCHERS
     bench.put(b"a")  # is applied before the last step
     assert len(bench.member.hub) == 0
     assert not any(stream.responses() for stream in streams)

@@ -344,7 +344,7 @@ def test_a_watcher_that_catches_up_with_others_gets_what_it_would_get_alone():
 
     def collect(chosen: list[Subscription]) -> list[object]:
         store = watched.store
-        batches, _ = collect_batches(chosen, watched.hub._table, store.view(), range(2, 8), limits, store.wire_cache)
+        batches, _ = collect_batches(chosen, store.view(), range(2, 8), limits, store.wire_cache)
         return [(batch.end, batch.is_out_of_room, batch.count and batch.events()) for batch in batches]
 
     assert collect(subscriptions) == [collect([subscription])[0] for subscription in subscriptions]
@@ -475,8 +475,8 @@ def test_a_watcher_created_before_the_flush_gets_later_events_only():
     db.hub.publish(2, [db.store.put(b"k", b"1")])
     late = db.watch(b"k")
     db.put(b"k", b"2")
-    assert [revision for revision, _ in early.deliveries] == [2, 3]
-    assert [revision for revision, _ in late.deliveries] == [3]
+    assert [(revision, len(events)) for revision, events in early.deliveries] == [(3, 2)]
+    assert [(revision, len(events)) for revision, events in late.deliveries] == [(3, 1)]
 
 
 def test_a_watcher_that_was_full_gets_the_whole_delivery_again():

@@ -5,6 +5,8 @@ random, catching up with small limits, compactions (logical and physical), cance
 snapshot. At any time a watcher has received its first matching events, in whole revisions; all of them if it is synced. A watch
 ends with a compact revision only if the compaction has removed events that it needed. No compaction affects a watcher that was
 synced before a large revision, until it has caught up, HOLD_TICKS have passed, or a snapshot has arrived.
+
+With a tiny budget the hub lags, so that all of this also happens in the middle of a delivery.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 
 from kvcluster import pb
 from kvcluster.mvcc import DELETE, Event, Store
-from kvcluster.steps import finish
+from kvcluster.steps import TURN_COST, finish
 from kvcluster.watch import CatchUpLimits, Subscription, WatcherState, WatchHub
 from tests.helpers.repetitions import divide_seeds
 
@@ -61,7 +63,7 @@ class ModelReceiver:
         self.held_until_tick = 0
 
     def is_held(self) -> bool:
-        return self.machine.now_tick < self.held_until_tick
+        return self.machine.now_tick < self.held_until_tick and not self.machine.lags
 
     def has_room(self, subscription: Subscription) -> bool:
         assert self.compact_revision is None and not self.cancelled and not self.rejected
@@ -94,7 +96,7 @@ class ModelReceiver:
                 assert seen[3] is None
             elif wanted[2] > self.machine.store.compacted_revision or self.is_held():
                 assert seen[3] == wanted[3]
-            elif is_large:
+            elif is_large or self.machine.lags:
                 assert seen[3] in (None, wanted[3])  # the compaction may have come while the delivery was built
             else:
                 assert seen[3] is None
@@ -120,8 +122,9 @@ class ModelReceiver:
 
 
 class HubComparedWithModel(RuleBasedStateMachine):
-    def __init__(self, max_batch_bytes: int = 60) -> None:
+    def __init__(self, max_batch_bytes: int = 60, turn_cost: int = TURN_COST) -> None:
         super().__init__()
+        self.lags = turn_cost < TURN_COST
         self.store = Store(step_records=2)
         self.store.max_small_events = 2
         self.now_tick = 0
@@ -136,6 +139,8 @@ class HubComparedWithModel(RuleBasedStateMachine):
             max_round_events=6,
             max_kept_bytes=400,
             hold_ticks=HOLD_TICKS,
+            turn_cost=turn_cost,
+            max_waiting_events=30,
         )
         self.hub = WatchHub(self.store, limits=limits)
         self.log: list[SeenEvent] = []
@@ -255,7 +260,7 @@ class HubComparedWithModel(RuleBasedStateMachine):
         while self.hub.catch_up():
             self.hub.check_invariants()
             rounds += 1
-            assert rounds < 1000
+            assert rounds < 5000
         for receiver in self.receivers:
             assert receiver.subscription.state is not WatcherState.UNSYNCED
         assert self.hub.unsent.size_bytes == 0
@@ -273,7 +278,7 @@ class HubComparedWithModel(RuleBasedStateMachine):
                     seen[:3] for seen in receiver.expected(self.hub.revision)
                 ]
             elif receiver.subscription.state is WatcherState.FUTURE:
-                assert not receiver.seen and receiver.start > self.hub.revision
+                assert not receiver.seen and (receiver.start > self.hub.revision or self.hub.is_lagging)
             elif receiver.subscription.state is WatcherState.GONE:
                 assert receiver.cancelled or receiver.compact_revision is not None
 
@@ -284,10 +289,11 @@ def test_the_hub_behaves_like_a_simple_model(examples: int):
 
 
 @pytest.mark.parametrize("seed", divide_seeds(test=5, ci=10, total=40))
-def test_long_random_histories(seed: int):
+@pytest.mark.parametrize("turn_cost", [TURN_COST, 500, 3000])
+def test_long_random_histories(seed: int, turn_cost: int):
     """The same operations in longer runs, with more events than Hypothesis chooses."""
     random = Random(seed)
-    machine = HubComparedWithModel(max_batch_bytes=[60, 400][seed % 2])  # with 400, revisions share a flush
+    machine = HubComparedWithModel([60, 1000][seed % 2], turn_cost)  # with 1000, revisions share a flush
     keys = [b"a", b"ab", b"b", b"c"]
     ranges = [(b"a", b""), (b"ab", b""), (b"a", b"b"), (b"a", b"c"), (b"b", b"\x00"), (b"\x00", b"\x00")]
     capacities = [0, 1, 2, 5, 1000]

@@ -30,8 +30,8 @@ def test_find_returns_all_groups_that_want_the_key(
     table, groups = GroupTable(max_node_entries=3), []
     while ranges or groups:
         if ranges and (not groups or random.random() < 0.8):
-            group = WatcherGroup(*ranges.pop(), False, False, False)
-            table.add(group)
+            group = table.get_or_create((*ranges.pop(), False, False, False, False))
+            assert table.get_or_create(group.identity) is group
             groups.append(group)
         else:
             group = groups.pop(random.randrange(len(groups)))
@@ -46,9 +46,8 @@ def test_find_returns_all_groups_that_want_the_key(
 def test_the_example_in_the_docstring_of_ranges_py():
     table = GroupTable()
     one, two, three = (
-        WatcherGroup(*ends, False, False, False) for ends in ((b"a", b"f"), (b"c", b"\x00"), (b"k", b"\x00"))
+        table.get_or_create((*ends, False, False, False, False))
+        for ends in ((b"a", b"f"), (b"c", b"\x00"), (b"k", b"\x00"))
     )
-    for group in (one, two, three):
-        table.add(group)
     found = [tuple(table.find(key)) for key in (b"a", b"b", b"c", b"f", b"k", b"z")]
     assert found == [(one,), (one,), (one, two), (two,), (two, three), (two, three)]

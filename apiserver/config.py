@@ -61,7 +61,7 @@ class AccessConfig(NamedTuple):
     """The TLS, authentication and authorization settings of an API server.
 
     Use it to test a client with real credentials or under RBAC. By default the server uses plain HTTP on a loopback
-    address, and allows every request of the user who started it. Each field is also a command-line flag, with the meaning
+    address, where the user who started it is an administrator. Each field is also a command-line flag, with the meaning
     that it has in kube-apiserver. The commands turn on `tls` unless they get --insecure, which is `is_exposed` here.
 
     Example:
@@ -117,11 +117,13 @@ class AccessConfig(NamedTuple):
     authorization_modes: Annotated[
         tuple[AuthorizationMode, ...],
         Flag(
-            "Authorization modes, separated by commas: AlwaysAllow, AlwaysDeny, Node, RBAC, Webhook.",
+            "Authorization modes, separated by commas: AlwaysAllow, AlwaysDeny, Node, RBAC, Webhook. Default: RBAC; for "
+            "`serve`, AlwaysAllow.",
             LIST,
             name="authorization-mode",
         ),
-    ] = ("AlwaysAllow",)
+    ] = ()
+    """Without a mode, a cluster authorizes by RBAC. An API server alone allows every request, as kube-apiserver does."""
     authorization_config: Annotated[
         str,
         Flag("AuthorizationConfiguration file, instead of the other authorization flags."),
@@ -231,14 +233,19 @@ class AccessConfig(NamedTuple):
         return bool(self.authentication_config) or self.has_oidc_flags
 
     @property
+    def has_default_authorization(self) -> bool:
+        """Whether no setting names an authorizer."""
+        return not self.authorization_modes and not self.authorization_config
+
+    @property
     def is_open(self) -> bool:
-        """Whether all requests are allowed, without authentication."""
+        """Whether the server's port is plain HTTP, on which a client without credentials is an administrator."""
         return (
             not self.serves_tls
             and not self.token_auth_file
             and not self.has_external_authentication
             and self.anonymous_auth is None
-            and self.authorization_modes == ("AlwaysAllow",)
+            and self.authorization_modes in ((), ("AlwaysAllow",))
             and not self.authorization_config
             and not self.authorization_webhook_config_file
         )
@@ -477,6 +484,8 @@ class ApiServerConfig(NamedTuple):
     If so, metrics.k8s.io serves the metrics of their kubelets, and the server warns about objects that have no effect
     on such nodes.
     """
+    defaults_to_rbac: bool = False
+    """Whether the server authorizes by RBAC if `access` names no authorizer. Every cluster sets it."""
     has_metrics_api: bool = True
     """With False, metrics.k8s.io is not served even for our own nodes, as in a cluster without metrics-server."""
     event_ttl_s: Annotated[

@@ -66,9 +66,8 @@ def check_cloud(name: str, runtime: str) -> bool:
 def access_control_for(access: AccessConfig, runtime: str) -> AccessConfig:
     """Returns the access control settings for a cluster with this runtime.
 
-    Real pods run with the permissions of the user who started the cluster, so no one else may create them. An open API
-    server therefore gets TLS and RBAC, unless `is_exposed` explicitly allows everything. So does one that would allow
-    everything to all users of an OIDC issuer.
+    Real pods run with the permissions of the user who started the cluster, so no one else may create them. The API server
+    therefore gets TLS, unless `is_exposed` explicitly allows everything.
 
     Raises ValueError if AlwaysAllow, in a chain that the user has chosen, could apply to those users or to anonymous
     ones. Raises OSError or ValueError for an unusable authorization file.
@@ -85,7 +84,7 @@ def access_control_for(access: AccessConfig, runtime: str) -> AccessConfig:
         if "AlwaysAllow" in modes:  # unlike in the flag, it does not turn anonymous requests off
             admits_outsiders = admits_outsiders or bool(access.anonymous_auth)
             access = access._replace(anonymous_auth=False)
-    elif access.is_open or (admits_outsiders and modes == ("AlwaysAllow",)):
+    elif not modes:
         return access._replace(tls=True, authorization_modes=("RBAC",))
     if admits_outsiders and "AlwaysAllow" in modes:
         raise ValueError(

@@ -36,8 +36,11 @@ class Endpoint(Protocol):
     def find_unchanged_kubeconfig(self) -> dict[str, Any] | None:
         """Returns the content of `kubeconfig_path` if it is known without parsing the file, and has no credential plugin."""
 
-    def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
-        """Builds the kubeconfig of a user; "" means the administrator."""
+    def kubeconfig(self) -> dict[str, Any]:
+        """Builds the kubeconfig of the administrator."""
+
+    async def kubeconfig_over_tls(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
+        """Builds a kubeconfig for a port that accepts credentials. Without `user`, the caller replaces its credentials."""
 
     def connect(self, kubeconfig: Path) -> Transport:
         """Returns a transport that reaches the API server over HTTP, with the credentials in a kubeconfig file."""

@@ -156,7 +156,7 @@ class KubeCluster(ABC):
             outlive the block.
 
         Raises:
-            RuntimeError: The cluster would not enforce the ServiceAccount's permissions. Pass `authorization="RBAC"`.
+            RuntimeError: The cluster would not enforce the ServiceAccount's permissions, because its mode is AlwaysAllow.
             StatusError: The ServiceAccount does not exist.
             ValueError: `service_account` is malformed.
         """
@@ -182,8 +182,7 @@ class KubeCluster(ABC):
     def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
         """Builds a kubeconfig for the administrator or for another user. Use it to test RBAC rules.
 
-        Another user gets a client certificate. If the server has no access control, the kubeconfig impersonates the
-        user instead (`as`), which Go clients support.
+        Another user gets a client certificate, and the URL of a TLS port, because clients send no credentials over plain HTTP.
 
         Args:
             user: The user name; "" means the administrator, or the ServiceAccount inside `env(service_account=…)`.

@@ -151,7 +151,7 @@ class AsyncKubeCluster(ABC):
     @has_effect(Effect.NONE)
     async def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
         """Builds a kubeconfig for the administrator or for another user. See `KubeCluster.kubeconfig`."""
-        return self._environment.build_kubeconfig(user, groups)
+        return await self._environment.build_kubeconfig(user, groups)
 
     @in_cluster_loop
     @has_effect(Effect.NONE)

@@ -27,8 +27,15 @@ def each_protocol() -> Any:
 
 
 async def open_tls(server: ApiServer) -> str:
-    """Returns an HTTPS URL of a server. A server without TLS opens a second port."""
+    """Returns an HTTPS URL of a server. A server without TLS opens a second port.
+
+    Its clients get the user of the plain port, so that a test expects the same responses over both protocols.
+    """
     url, _ = await server.listener.open_tls()
+    authenticator = server.pipeline.auth.authenticator
+    authenticator.authenticate = lambda *request, is_tls=False: type(authenticator).authenticate(
+        authenticator, *request
+    )
     return url
 
 

@@ -144,6 +144,7 @@ class ServeOptions(NamedTuple):
             host=self.bind_address or self.server.host,
             port=self.secure_port or self.port,
             has_own_nodes=self.node_metrics,
+            defaults_to_rbac=bool(self.control_socket),  # it is then the server of `up --processes`
             creates_default_accounts=self.default_service_accounts,
         )
         access = with_tls(config, is_required=self.secure_port is not None).access
@@ -185,7 +186,7 @@ def with_tls(config: ApiServerConfig, *, is_required: bool = False) -> ApiServer
     """Turns on TLS if it is required or a setting needs credentials: Go clients send none over plain HTTP."""
     access = config.access
     needs_credentials = (
-        access.authorization_modes != ("AlwaysAllow",)
+        access.authorization_modes not in ((), ("AlwaysAllow",))
         or access.authorization_config
         or access.token_auth_file
         or access.client_ca_file

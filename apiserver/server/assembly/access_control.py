@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import logging
-from collections.abc import Awaitable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from pathlib import Path
 
@@ -30,6 +30,7 @@ from apiserver.server.auth import (
     AuthChain,
     Authenticator,
     AuthorizationRequest,
+    Authorizer,
     BootstrapTokens,
     Decision,
     FindUser,
@@ -41,6 +42,7 @@ from apiserver.server.auth import (
     load_token_file,
 )
 from apiserver.server.configuration import MODES, RBAC_GROUP, AuthorizerChain
+from apiserver.server.configuration.authorizers import defer_authorizer
 from apiserver.server.configuration.stored_index import Lag
 from apiserver.server.registry import Registry, Write
 from apiserver.server.upstreams import Egress
@@ -64,7 +66,7 @@ PUBLIC_PATHS = ("/healthz", "/livez", "/readyz", "/version", "/version/")
 def check_access_config(config: AccessConfig, host: str) -> None:
     """Raises ValueError for contradictory settings, and for an unprotected server on a non-loopback address."""
     unknown = [mode for mode in config.authorization_modes if mode not in MODES]
-    if unknown or not config.authorization_modes:
+    if unknown:
         shown = ",".join(unknown)
         raise ValueError(
             f'authorization-mode "{shown}" is not a valid mode: expected one or more of {", ".join(MODES)}'
@@ -115,7 +117,15 @@ def _check_webhook_flags(config: AccessConfig) -> None:
 
 
 class AccessControl:
-    """The authentication and authorization of one server. Call `start` first, which reads the stored roles."""
+    """The authentication and authorization of one server. Call `start` first, which reads the stored roles.
+
+    Most tests have no identity but the administrator, whom RBAC never asks about. So where RBAC is only the default, it is
+    *deferred*: the default Roles and bindings are stored, and the roles are indexed, when a request first depends on them.
+
+    Attributes:
+        is_deferred: Whether RBAC is deferred, and has not been needed yet.
+        is_switched: Whether RBAC was deferred, and has been needed.
+    """
 
     def __init__(
         self,
@@ -126,8 +136,12 @@ class AccessControl:
         rbac_lag: Lag | None,
         *,
         egress: Egress,
+        enforce_rbac: Callable[[], Awaitable[Authorizer]] | None = None,
     ) -> None:
-        """Raises OSError or ValueError for files that cannot be used."""
+        """With `enforce_rbac`, which must call `switch_to_rbac`, the default is RBAC, and not AlwaysAllow.
+
+        Raises OSError or ValueError for files that cannot be used.
+        """
         for path in (
             config.cert_dir,
             config.token_auth_file,
@@ -144,10 +158,14 @@ class AccessControl:
         self._chain = AuthorizerChain(config, registry, rbac_lag, egress)
         self.authorizer = self._chain.authorizer
         self.is_switched = False
+        self.is_deferred = enforce_rbac is not None and config.has_default_authorization
+        if self.is_deferred:
+            assert enforce_rbac is not None
+            self.authorizer = defer_authorizer(enforce_rbac, lambda: None if self.is_deferred else self.authorizer)
         self.allows_node_join = "Node" in config.authorization_modes
-        is_default_mode = config.authorization_modes == ("AlwaysAllow",) and not config.authorization_config
-        self.has_default_roles = self._chain.has_rbac or is_default_mode
-        """kube-apiserver has them only with RBAC. Our default mode has them too, because it stands for an ordinary cluster."""
+        is_ordinary = config.authorization_modes in ((), ("AlwaysAllow",)) and not config.authorization_config
+        self.has_default_roles = self._chain.has_rbac or is_ordinary
+        """kube-apiserver has them only with RBAC. Here AlwaysAllow has them too, because it stands for an ordinary cluster."""
         tokens = load_token_file(config.token_auth_file) if config.token_auth_file else {}
         if admin_token:
             tokens[admin_token] = User(ADMIN_NAME, "", ADMIN_GROUPS)
@@ -164,13 +182,19 @@ class AccessControl:
         )
         anonymous = config.anonymous_auth
         # As in kube-apiserver, only the flag counts, and not an AlwaysAllow in --authorization-config.
-        has_always_allow = "AlwaysAllow" in config.authorization_modes and not config.authorization_config
+        has_always_allow = self._has_always_allow and not config.authorization_config
         if anonymous is None or has_always_allow:
             anonymous = not has_always_allow
         self._proxies = self._build_proxies(needs_names=registry.features.enabled["SharedProxyCaNeedsNames"])
         authenticator = self._build_authenticator(tokens, accounts, host, anonymous=anonymous)
         is_local = not config.serves_tls and is_loopback(host)
         self.auth = AuthChain(authenticator, self.authorizer, accounts, config.is_open and is_local, is_local)
+        if self.is_deferred:
+            self.auth = self.auth._replace(store_roles=enforce_rbac)
+
+    @property
+    def _has_always_allow(self) -> bool:
+        return self._chain.has_always_allow and not self.is_deferred
 
     def _build_authenticator(
         self, tokens: dict[str, User], accounts: ServiceAccountTokens, host: str, *, anonymous: bool
@@ -195,7 +219,7 @@ class AccessControl:
             others.append(self._issuers.find_user)
             if loaded.anonymous is not None:
                 anonymous, anonymous_paths = loaded.anonymous, loaded.anonymous_paths
-        if anonymous and not anonymous_paths and self._chain.has_always_allow:
+        if anonymous and not anonymous_paths and self._has_always_allow:
             _check_unprotected_host(config, host)
 
         return Authenticator(
@@ -212,13 +236,17 @@ class AccessControl:
         """Asks the present authorizer, which `switch_to_rbac` replaces."""
         return self.authorizer.decide(access)
 
-    def switch_to_rbac(self) -> None:
-        """Replaces the mode AlwaysAllow by RBAC. Then call `start`, and take `auth` and `plugins` again."""
-        self._chain = AuthorizerChain(
-            AccessConfig(authorization_modes=("RBAC",)), self._registry, self._rbac_lag, self._egress
-        )
-        self.authorizer = self._chain.authorizer
-        self.auth = self.auth._replace(authorizer=self.authorizer)
+    def build_rbac_chain(self) -> AuthorizerChain:
+        """Returns the argument for `switch_to_rbac`."""
+        config = AccessConfig(authorization_modes=("RBAC",))
+        return AuthorizerChain(config, self._registry, self._rbac_lag, self._egress)
+
+    def switch_to_rbac(self, chain: AuthorizerChain) -> None:
+        """Ends the deferral of RBAC. The chain must be started before its first decision. Take `auth` and `plugins` again."""
+        self._chain = chain
+        self.authorizer = chain.authorizer
+        self.auth = self.auth._replace(authorizer=self.authorizer, store_roles=None)
+        self.is_deferred = False
         self.is_switched = True
 
     async def _label_secret(self, secret: Object, labels: dict[str, str]) -> None:

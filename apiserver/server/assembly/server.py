@@ -44,9 +44,9 @@ from apiserver.server.assembly.lease_renewals import renew_leases
 from apiserver.server.assembly.listener import SHUTDOWN_S, Listener
 from apiserver.server.assembly.repair import RepairLoop
 from apiserver.server.auth import (
-    ALWAYS_ALLOW,
     EXTENDED_SECONDS,
     LOOPBACK_USER,
+    Authorizer,
     PublicKey,
     ServiceAccountTokens,
     User,
@@ -119,7 +119,7 @@ class SavedServer(NamedTuple):
         token_keys: The generated keys that have signed ServiceAccount tokens.
         routes: The URLs that override the addresses of Services, by "NAMESPACE/NAME".
         variant: Selects other UIDs, generated names, cluster IPs, node ports and pod IPs for the same seed.
-        enforces_rbac: Whether `enforce_rbac` has replaced the mode AlwaysAllow.
+        enforces_rbac: Whether `enforce_rbac` has stored the default Roles and bindings.
         initial_objects: What the server has written at its start. The next server does not write it again.
     """
 
@@ -167,7 +167,13 @@ class ApiServer:
         rbac_lag = Lag(clock, delays.rbac_change_s) if delays.rbac_change_s else None
         egress = Egress(self.registry.peek_all, config.service_networks)
         self._access = AccessControl(
-            config.access, config.host, self.registry, self._listener.admin_token, rbac_lag, egress=egress
+            config.access,
+            config.host,
+            self.registry,
+            self._listener.admin_token,
+            rbac_lag,
+            egress=egress,
+            enforce_rbac=self.enforce_rbac if config.defaults_to_rbac else None,
         )
         self._switching = asyncio.Lock()
         self._watches = ConfigurationWatches(self.registry, clock)
@@ -377,27 +383,32 @@ class ApiServer:
         self._access.auth.accounts.keys.trust(saved.token_keys)
         self.service_addresses.overrides.update(saved.routes)
         self._initial_objects = saved.initial_objects
-        if saved.enforces_rbac and self._access.authorizer is ALWAYS_ALLOW:
-            self._access.switch_to_rbac()
+        if saved.enforces_rbac and self._access.is_deferred:
+            self._access.switch_to_rbac(self._access.build_rbac_chain())
             self._set_up_admission()
 
-    async def enforce_rbac(self) -> None:
-        """Creates the default Roles and bindings, and authorizes by RBAC from now on, if the mode is AlwaysAllow.
+    async def enforce_rbac(self) -> Authorizer:
+        """If RBAC is deferred, stores the default Roles and bindings, and indexes the roles. Returns the authorizer.
 
-        Nothing changes for administrators, nor for the clients of an open server that send no ServiceAccount token.
+        The first request that depends on the roles calls it. Propagates store errors.
         """
         async with self._switching:
-            if self._access.authorizer is not ALWAYS_ALLOW:
-                return
-            with using_features(self.registry.features):
-                missing = (
-                    initial for initial in initial_roles(for_node_join=False) if initial.plural != "clusterroles"
-                )
-                await bootstrap(self.registry, self._kv, missing)
-                self._access.switch_to_rbac()
-                await self._access.start()
-            self._set_up_admission()
-            self.pipeline.auth = self._access.auth
+            if self._access.is_deferred:
+                with using_features(self.registry.features):
+                    missing = (
+                        initial for initial in initial_roles(for_node_join=False) if initial.plural != "clusterroles"
+                    )
+                    await bootstrap(self.registry, self._kv, missing)
+                    chain = self._access.build_rbac_chain()
+                    try:
+                        await chain.start()
+                    except BaseException:
+                        await chain.stop()
+                        raise
+                self._access.switch_to_rbac(chain)
+                self._set_up_admission()
+                self.pipeline.auth = self._access.auth
+        return self._access.authorizer
 
     @property
     def account_tokens(self) -> ServiceAccountTokens:

@@ -2,8 +2,8 @@
 
     front proxy → client certificate → static token → service account token → bootstrap token → ID token → anonymous
 
-Invalid tokens lead to 401; only requests without a token are anonymous. A server without access control (`is_open`: plain HTTP on
-a loopback address) treats every client as UNSECURED_USER, even with an unknown token, but still checks service account tokens.
+Invalid tokens lead to 401; only requests without a token are anonymous. An open server (`is_open`) treats every client of its
+plain HTTP port as UNSECURED_USER, even with an unknown token, but still checks service account tokens. Over TLS, no server does.
 Tokens are never logged.
 
 Upstream: pkg/kubeapiserver/authenticator.
@@ -63,7 +63,7 @@ class Authenticator:
         accounts: The verifier of service account tokens.
         anonymous: Whether to accept requests without credentials, as system:anonymous.
         anonymous_paths: The only paths for such requests; empty for all paths.
-        is_open: Whether to treat every client as UNSECURED_USER.
+        is_open: Whether to treat every client without TLS as UNSECURED_USER.
         proxies: The front proxies that may pass users in headers, or None.
         others: The authenticators of further tokens, in order, such as bootstrap tokens and ID tokens.
     """
@@ -101,6 +101,8 @@ class Authenticator:
         certificate: bytes = b"",
         warn: Callable[[str], None] | None = None,
         path: str = "",
+        *,
+        is_tls: bool = False,
     ) -> User:
         """Returns the user. Raises StatusError Unauthorized.
 
@@ -123,7 +125,7 @@ class Authenticator:
                 if verified.warning and warn is not None:
                     warn(verified.warning)
                 return verified.user
-        if self._is_open:
+        if self._is_open and not is_tls:
             return UNSECURED_USER
         if not token and self._anonymous and (not self._anonymous_paths or path in self._anonymous_paths):
             return ANONYMOUS_USER
@@ -174,8 +176,9 @@ class Authenticator:
 class AuthChain(NamedTuple):
     """The authenticator and authorizer of a server.
 
-    `accounts` issues service account tokens. With `is_open`, requests need no credentials. With `is_local`, they must
-    address the server by a local name, because no TLS protects it from DNS rebinding.
+    `accounts` issues service account tokens. With `is_open`, requests without TLS need no credentials. With `is_local`,
+    they must address the server by a local name, because no TLS protects it from DNS rebinding. `store_roles` exists while
+    the default Roles and bindings are yet to be stored, and stores them.
     """
 
     authenticator: Authenticator
@@ -183,6 +186,7 @@ class AuthChain(NamedTuple):
     accounts: ServiceAccountTokens
     is_open: bool
     is_local: bool
+    store_roles: Callable[[], Awaitable[object]] | None = None
 
 
 @lru_cache(MAX_CERTIFICATES)

@@ -7,7 +7,7 @@ Upstream: apiserver/pkg/authorization/union.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Callable, Sequence
 from typing import TYPE_CHECKING, get_args
 
 from apiserver.config import AccessConfig, AuthorizationMode
@@ -59,7 +59,7 @@ class AuthorizerChain:
     """
 
     def __init__(self, config: AccessConfig, registry: Registry, rbac_lag: Lag | None, egress: Egress) -> None:
-        links: Sequence[str | WebhookSettings] = config.authorization_modes
+        links: Sequence[str | WebhookSettings] = config.authorization_modes or ("AlwaysAllow",)
         if config.authorization_config or "Webhook" in links:
             from apiserver.server.configuration.authorization_config import load_chain
 
@@ -107,6 +107,26 @@ class AuthorizerChain:
             await index.stop()
         for webhook in self._webhooks:
             await webhook.close()
+
+
+def defer_authorizer(load: Callable[[], Awaitable[Authorizer]], find: Callable[[], Authorizer | None]) -> Authorizer:
+    """Returns an authorizer that loads another one for the first decision about a user who is no administrator.
+
+    Args:
+        load: Loads the other authorizer, once, and returns it.
+        find: Returns the other authorizer if it has been loaded.
+    """
+
+    async def decide(access: AuthorizationRequest) -> Decision:
+        if is_superuser(access.user):
+            return ALLOWED
+        return await (await load()).decide(access)
+
+    def rules(user: User, namespace: str) -> ResolvedRules:
+        # Any other user has been authorized before asking for their rules.
+        return (find() or (ALWAYS_ALLOW if is_superuser(user) else ALWAYS_DENY)).rules(user, namespace)
+
+    return Authorizer(decide, rules, at_start=_union([]))
 
 
 def build_rbac_authorizer(registry: Registry, lag: Lag | None) -> tuple[Authorizer, StoredIndex]:

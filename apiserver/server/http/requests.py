@@ -137,6 +137,7 @@ class Request:
         process: The ID of the sender's ServiceAccount token, or else its user name. The fault injector sets it.
         impersonation_constraint: The verb that has allowed a constrained impersonation, for the audit log; or "".
         certificate: The client certificate (DER), verified by TLS; b"" without one.
+        is_tls: Whether the request has come over TLS.
         is_from_pod: Whether a process in a pod on this host sent the request.
         is_from_component: Whether the scheduler, a controller or a node in the server's process sent the request.
         is_admitted: Whether a create or update passes admission. Only the in-process transport can turn that off.
@@ -165,6 +166,7 @@ class Request:
         "unread",
         "user",
         "certificate",
+        "is_tls",
         "is_from_pod",
         "auth",
         "info",
@@ -214,6 +216,7 @@ class Request:
         self.process = ""
         self.impersonation_constraint = ""
         self.certificate = certificate
+        self.is_tls = False
         self.is_from_pod = False
         self.is_from_component = False
         self.is_admitted = True

@@ -72,15 +72,17 @@ class ClientEnvironment:
         """The kubeconfig of the selected ServiceAccount, or else that of the administrator."""
         return self.account_kubeconfig_path or self._backend.endpoint.kubeconfig_path
 
-    def build_kubeconfig(self, user: str, groups: Sequence[str]) -> dict[str, Any]:
+    async def build_kubeconfig(self, user: str, groups: Sequence[str]) -> dict[str, Any]:
         """Builds the kubeconfig of a user; "" means the selected ServiceAccount, or else the administrator."""
         check_user(user, groups)
-        if not user and self.account_kubeconfig_path is not None:
+        if user:
+            return await self._backend.endpoint.kubeconfig_over_tls(user, groups)
+        if self.account_kubeconfig_path is not None:
             kubeconfig = dict(json.loads(read_file(self.account_kubeconfig_path)))
             # The caller may move this copy to another host, or give it another token, which the file would override.
             kubeconfig["users"][0]["user"].pop("tokenFile", None)
             return kubeconfig
-        return self._backend.endpoint.kubeconfig(user, groups)
+        return self._backend.endpoint.kubeconfig()
 
     async def open_account(self, service_account: str, optional: bool) -> Account:
         """Writes a kubeconfig with a new token of a ServiceAccount. `KubeCluster.env` describes the arguments and errors.
@@ -89,7 +91,10 @@ class ClientEnvironment:
         """
         backend = self._backend
         kubeconfig = await build_account_kubeconfig(
-            backend.objects.client, backend.endpoint.kubeconfig(), service_account, backend.accounts.token_s
+            backend.objects.client,
+            await backend.endpoint.kubeconfig_over_tls(),
+            service_account,
+            backend.accounts.token_s,
         )
         if self._account_dir is None:
             self._account_dir = PrivateDir()

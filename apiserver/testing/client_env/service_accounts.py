@@ -22,7 +22,7 @@ async def build_account_kubeconfig(
 
     Args:
         client: An administrator's client.
-        admin_kubeconfig: Its kubeconfig, with one cluster.
+        admin_kubeconfig: A kubeconfig with one cluster, which is the client's.
         service_account: The ServiceAccount, as "NAMESPACE/NAME".
         token_s: The lifetime of the token.
 
@@ -35,12 +35,10 @@ async def build_account_kubeconfig(
     if not namespace or not name or "/" in name:
         raise ValueError(f"service_account {service_account!r}: expected NAMESPACE/NAME")
     review = await client.create("authorization.k8s.io/v1/subjectaccessreviews", _UNKNOWN_USER_ACCESS)
-    # Unlike `run`, this does not turn RBAC on. A client that the block builds from `kube.url` would stay an administrator,
-    # and the users of `kube.kubeconfig(user)` would lose their rights, even after the block.
     if review["status"]["allowed"]:
         raise RuntimeError(
             f"the cluster allows every request, so it would not enforce the RBAC rules of {service_account}; "
-            'start it with authorization="RBAC", for example with @pytest.mark.kube(authorization="RBAC")'
+            "start it without the authorization mode AlwaysAllow"
         )
     (cluster,) = admin_kubeconfig["clusters"]
     if not cluster["cluster"]["server"].startswith("https://"):

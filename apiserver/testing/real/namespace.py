@@ -62,10 +62,13 @@ class RealEndpoint:
     def find_unchanged_kubeconfig(self) -> None:
         return None
 
-    def kubeconfig(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
+    def kubeconfig(self) -> dict[str, Any]:
+        return copy.deepcopy(dict(self._kubeconfig))
+
+    async def kubeconfig_over_tls(self, user: str = "", groups: Sequence[str] = ()) -> dict[str, Any]:
         if user:
             self._scope.skip(format_skip_reason("certificates for other users"))
-        return copy.deepcopy(dict(self._kubeconfig))
+        return self.kubeconfig()
 
     def connect(self, kubeconfig: Path) -> ScopedTransport:
         return ScopedTransport(kubeconfig, self._kubeconfig_path, self._scope)

@@ -69,7 +69,7 @@ def test_with_credentials_another_user_needs_only_those(monkeypatch):
         for path in ("/readyz", "/livez", "/healthz", "/version"):
             assert get_anonymously(kube.url, path)[0] == 200
         for path in (SECRETS, "/metrics", "/version/../api/v1/secrets"):
-            assert get_anonymously(kube.url, path)[0] == 401
+            assert get_anonymously(kube.url, path)[0] == 403
 
 
 def test_the_etcd_of_envtest_rejects_another_user(monkeypatch, tmp_path: Path):
@@ -116,7 +116,7 @@ def test_serve_writes_a_kubeconfig_and_prints_its_path(etcd, tmp_path: Path, can
 
 
 @pytest.mark.integration
-@pytest.mark.parametrize(("flags", "status"), [((), 401), (("--processes",), 401), (("--insecure",), 200)])
+@pytest.mark.parametrize(("flags", "status"), [((), 403), (("--processes",), 403), (("--insecure",), 200)])
 def test_up_needs_credentials_but_its_store_port_stays_plain(tmp_path: Path, flags: tuple[str, ...], status: int):
     with spawn(tmp_path, "up", "--json", "--nodes=0", "--controllers=", "--store-port=0", *flags) as process:
         found = json.loads(process.stdout.readline())

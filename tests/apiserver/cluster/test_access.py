@@ -49,14 +49,14 @@ async def test_kubeconfigs_are_for_the_administrator_or_a_named_user(tmp_path):
     async with LocalBackend(nodes=0, controllers=None, scheduler=None, authorization="RBAC") as cluster:
         admin = await whoami(cluster.endpoint.kubeconfig(), tmp_path)
         assert admin == ("kubernetes-admin", ["system:masters", "system:authenticated"])
-        ada = await whoami(cluster.endpoint.kubeconfig("ada", ["dev"]), tmp_path)
+        ada = await whoami(await cluster.endpoint.kubeconfig_over_tls("ada", ["dev"]), tmp_path)
         assert ada == ("ada", ["dev", "system:authenticated"])
 
 
-async def test_without_access_control_a_kubeconfig_impersonates_the_user():
+async def test_beside_plain_http_a_user_gets_a_certificate_for_a_second_port(tmp_path):
     async with LocalBackend(nodes=0, controllers=None, scheduler=None) as cluster:
-        document = cluster.endpoint.kubeconfig("ada", ["dev"])
-        assert document["users"][0]["user"] == {"token": "placeholder", "as": "ada", "as-groups": ["dev"]}
+        document = await cluster.endpoint.kubeconfig_over_tls("ada", ["dev"])
+        assert (await whoami(document, tmp_path))[0] == "ada"
 
 
 async def test_with_a_given_certificate_the_administrator_has_a_token(tmp_path):
@@ -69,7 +69,7 @@ async def test_with_a_given_certificate_the_administrator_has_a_token(tmp_path):
         assert cluster.endpoint.kubeconfig()["users"][0]["user"].keys() == {"token"}
         assert (await whoami(cluster.endpoint.kubeconfig(), tmp_path))[0] == "kubernetes-admin"
         with pytest.raises(LookupError):  # the cluster cannot sign certificates for users
-            cluster.endpoint.kubeconfig("ada")
+            await cluster.endpoint.kubeconfig_over_tls("ada")
 
 
 @pytest.mark.integration

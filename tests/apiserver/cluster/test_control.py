@@ -141,7 +141,11 @@ async def test_only_an_administrator_may_inject_faults(tmp_path: Path):
     async with LocalBackend(nodes=0, controllers=None, authorization="RBAC") as cluster:
         for user, status in (("ada", 403), ("", 200)):
             file = tmp_path / f"kubeconfig-{user}"
-            file.write_text(yaml.safe_dump(cluster.endpoint.kubeconfig(user)))
+            file.write_text(
+                yaml.safe_dump(
+                    await cluster.endpoint.kubeconfig_over_tls(user) if user else cluster.endpoint.kubeconfig()
+                )
+            )
             async with Client(HttpTransport.from_kubeconfig(load_kubeconfig(file))) as client:
                 for method, path in (("GET", "members"), ("POST", "scheduler/kill")):
                     response = await client.transport.request(method, f"/kvcluster/{path}")

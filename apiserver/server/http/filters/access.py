@@ -34,6 +34,9 @@ ADMIN_FROM_POD_MESSAGE = (
     "the credentials of an administrator are not valid in a pod: it could read them from a file on the host. Give the pod a "
     "service account with the roles that it needs"
 )
+_BINDING_RESOURCES = frozenset({"roles", "rolebindings", "clusterrolebindings"})
+_DEFAULT_NAMES = ("system:", "cluster-admin", "extension-apiserver-authentication-reader")
+"""How the names of Kubernetes' default Roles and bindings begin."""
 
 # Users ----------------------------------------------------------------------------------------------------------------
 
@@ -50,7 +53,7 @@ async def authenticate_and_authorize(request: Request, auth: AuthChain) -> Statu
     if request.user is ANONYMOUS_USER:
         _check_request_origin(request)
         request.user = await auth.authenticator.authenticate(
-            request.headers, request.certificate, request.warnings.append, request.path
+            request.headers, request.certificate, request.warnings.append, request.path, is_tls=request.is_tls
         )
     if request.is_from_pod and is_superuser(request.user) and request.user is not UNSECURED_USER:
         raise StatusError(403, "Forbidden", ADMIN_FROM_POD_MESSAGE)
@@ -60,6 +63,8 @@ async def authenticate_and_authorize(request: Request, auth: AuthChain) -> Statu
     if IMPERSONATION in " ".join(request.headers):
         access = authorization_request(request)
         request.user, request.impersonation_constraint = await impersonate(access, request.headers, decide)
+    if auth.store_roles is not None and _may_concern_default_roles(request):
+        await auth.store_roles()
     if auth.authorizer is ALWAYS_ALLOW or is_superuser(request.user):
         if request.is_audited:
             _annotate(request, Decision(allowed=True))
@@ -73,6 +78,21 @@ async def authenticate_and_authorize(request: Request, auth: AuthChain) -> Statu
     if decision.allowed:
         return None
     return AuthorizerError(request.url, decision.error) if decision.error else rejection(access, decision.reason)
+
+
+def _may_concern_default_roles(request: Request) -> bool:
+    """Returns whether a request would tell that the default Roles and bindings are missing.
+
+    The lists of the cluster's own components and diagnoses do not count, because they would make every test pay.
+    """
+    info = request.info
+    if info.resource not in _BINDING_RESOURCES or request.is_from_component:
+        return False
+    if info.namespace not in ("", "kube-system", "kube-public"):
+        return False
+    if info.name:
+        return info.name.startswith(_DEFAULT_NAMES)
+    return info.verb != "create" and request.transport is not None
 
 
 def _annotate(request: Request, decision: Decision) -> None:
@@ -96,7 +116,7 @@ async def authenticate_early(request: Request) -> User:
         try:
             _check_request_origin(request)
             request.user = await request.auth.authenticator.authenticate(
-                request.headers, request.certificate, request.warnings.append, request.path
+                request.headers, request.certificate, request.warnings.append, request.path, is_tls=request.is_tls
             )
         except StatusError as error:
             # The copy has no traceback, which would refer back to the request.

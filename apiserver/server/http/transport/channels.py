@@ -35,6 +35,7 @@ class Channel(Protocol):
         transport: The transport of the connection; None after it is lost.
         expires_s: The next deadline, on the clock of the event loop. The channel then calls `Exchange.expire`.
         certificate: The client certificate (DER), verified by TLS; b"" without one.
+        is_tls: As in Request.
         is_from_pod: As in Request.
         http2_connection: As in Request.
         has_body: Whether the request has a body, as far as its head tells.
@@ -44,6 +45,7 @@ class Channel(Protocol):
     transport: asyncio.Transport | None
     expires_s: float
     certificate: bytes
+    is_tls: bool
     is_from_pod: bool
     has_body: bool
     grants: Grants

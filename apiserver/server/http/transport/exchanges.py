@@ -220,6 +220,7 @@ class Exchange:
             url=head.path,
         )
         request.dropped_parameter = url.dropped_parameter
+        request.is_tls = channel.is_tls
         request.is_from_pod = channel.is_from_pod
         request.transport = channel.transport
         request.http2_connection = channel.http2_connection

@@ -505,6 +505,7 @@ class Http2Channel:
         "transport",
         "expires_s",
         "certificate",
+        "is_tls",
         "is_from_pod",
         "task",
         "missing_body_bytes",
@@ -527,6 +528,7 @@ class Http2Channel:
         self.transport = connection.transport
         self.expires_s = float("inf")
         self.certificate = connection.certificate
+        self.is_tls = True
         self.is_from_pod = connection.is_from_pod
         self.task: asyncio.Task[None] | None = None
         self.missing_body_bytes: int | None = None

@@ -370,7 +370,7 @@ def test_a_server_without_tls_or_authentication_needs_a_loopback_address(host):
 
 @pytest.mark.parametrize(
     "config",
-    [AccessConfig(authorization_modes=("Webhook",)), AccessConfig(authorization_modes=()),
+    [AccessConfig(authorization_modes=("Webhook",)),
      AccessConfig(authorization_modes=("RBAC", "RBAC")), AccessConfig(tls_private_key_file="x"),
      AccessConfig(service_account_issuers=())],
 )  # fmt: skip

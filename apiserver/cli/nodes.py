@@ -17,7 +17,7 @@ from apiserver.cluster.control import NodeControl, serve_control
 from apiserver.cluster.free_nodes import find_free_nodes
 from apiserver.cluster.runtimes import check_runtime, parse_extra_mounts
 from apiserver.errors import ORDINARY_ERRORS, UnusableHostError, ignoring
-from apiserver.features.delays import Delays
+from apiserver.features.delays import DELAY_TABLES, Delays
 from apiserver.nodes.simulated import DeviceSource, Fleet, add_rules
 from apiserver.testing.commands.label_selectors import reject_reference
 from kvcluster.cli.running import UsageError
@@ -114,6 +114,7 @@ def run_nodes(
                     count,
                     runtime=runtime,
                     features=features,
+                    proxy_sync_s=DELAY_TABLES[delays].proxy_sync_s,
                     first=first,
                     host=LOOPBACK if host is None else host,
                     extra_mounts=mounts,

@@ -82,6 +82,7 @@ class CreateRealNodes(Protocol):
         *,
         runtime: str,
         features: FeatureSet,
+        proxy_sync_s: float,
         names: Sequence[str],
         extra_mounts: Sequence[ExtraMount],
         allow_host_namespaces: bool,

@@ -240,7 +240,9 @@ async def load_topology(client: Client) -> Topology:
 
 def _check_arrival(routing: Routing, port: int, protocol: str) -> Routing:
     """Raises LookupError if a port of a Service leads nowhere for any client, so that there is nothing to judge."""
-    if routing.service is None or routing.obstacle is None or routing.obstacle.is_silent:
+    if routing.service is None or routing.obstacle is None:
+        return routing
+    if routing.obstacle.is_silent and routing.obstacle is not Obstacle.OTHER_PROXY:
         return routing
     name = name_of(routing.service, "Service")
     if routing.obstacle is Obstacle.NO_PORT:

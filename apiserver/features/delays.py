@@ -42,6 +42,8 @@ class DelayTable(NamedTuple):
     """From a change of a pod until its Job is reconciled."""
     endpoint_slice_batch_s: float = 0.0
     """From a change of an EndpointSlice until its controller checks it, and repairs or replaces it."""
+    proxy_sync_s: float = 0.0
+    """From the termination of a pod with a process until its Services stop choosing it. It passes in real time."""
     volume_resync_s: float = 0.0
     """The period at which a pending PVC notices a PV or a StorageClass that has appeared after it."""
     pod_collection_s: float = 0.0
@@ -82,6 +84,8 @@ REALISTIC = DelayTable(
     job_batch_s=1.0,
     # endpointSliceChangeMinSyncDelay in pkg/controller/endpointslice and endpointslicemirroring.
     endpoint_slice_batch_s=1.0,
+    # kube-proxy's minSyncPeriod. A change after a quiet second applies at once, but in a rollout it follows another change.
+    proxy_sync_s=1.0,
     # kube-controller-manager's --pvclaimbinder-sync-period. As upstream, a PVC waits only for the rest of the period.
     volume_resync_s=15.0,
     # gcCheckPeriod in pkg/controller/podgc. A pod, too, waits only for the rest of it.

@@ -8,6 +8,7 @@ reports        conditions, events and admission checks
 prober         the HTTP, TCP and gRPC requests of probes and hooks
 stand_ins      real processes in the place of simulated containers
 network_view   the cached objects that decide where a connection goes
+endpoint_lag   keeps a terminating pod behind its Services for a moment
 cluster_dns    the cluster's DNS server
 stdio          the pipes and terminals of real processes
 streaming      the kubelet's exec, attach and port-forward endpoints

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 
 from apiserver.client import Informer
 from apiserver.objects import api
@@ -23,6 +24,7 @@ class NetworkView:
         self.services = services
         self.slices = slices
         self.changes = 0
+        self._added: list[api.EndpointSlice] = []
         self._pods: Informer[api.Pod] | None = None
         self._nodes: Informer[api.Node] | None = None
         services.store.add_index(_BY_ENTRANCE, list_entrances)
@@ -35,6 +37,17 @@ class NetworkView:
         pods.store.add_index(_BY_ENTRANCE, list_pod_entrances)
         nodes.store.add_index(_BY_ENTRANCE, list_node_addresses)
 
+    @contextmanager
+    def adding(self, endpoint_slice: api.EndpointSlice) -> Iterator[None]:
+        """Lets `list_slices` return an EndpointSlice that is not stored, until the block ends."""
+        self._added.append(endpoint_slice)
+        self.changes += 1
+        try:
+            yield
+        finally:
+            self._added.remove(endpoint_slice)
+            self.changes += 1
+
     def _count_change(self, _: object) -> None:
         self.changes += 1
 
@@ -42,7 +55,8 @@ class NetworkView:
         return self.services.store.find(key)
 
     def list_slices(self, service_key: str) -> Sequence[api.EndpointSlice]:
-        return self.slices.store.by_index(_BY_SERVICE, service_key)
+        added = [each for each in self._added if service_key_of(each) == service_key]
+        return [*self.slices.store.by_index(_BY_SERVICE, service_key), *added]
 
     def list_services_at(self, entrance: str) -> Sequence[api.Service]:
         return self.services.store.by_index(_BY_ENTRANCE, entrance)

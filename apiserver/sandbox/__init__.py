@@ -10,6 +10,7 @@ host_pod_init  the code that runs inside that pod's namespaces
 host_pod_exec  runs the command of an exec inside that pod
 pod_link       creates the network that the containers of such a pod share
 pod_link_init  the code that runs inside that network's namespaces
+descriptors    receives file descriptors from another process
 remedies       what to change on a host that forbids user namespaces
 terminal       gives a process a terminal
 host_token     keeps a user's program away from the token of the CI pod that it runs in

@@ -19,8 +19,8 @@ from typing import Any
 from apiserver.controllers import Controller, ControllerContext
 from apiserver.controllers.clouds.interface import METHOD_ARGUMENTS, Cloud, CloudRoute, Instance, implements
 from apiserver.controllers.clouds.load_balancers import LoadBalancerController
+from apiserver.controllers.clouds.local import BALANCER_ADDRESSES, LocalCloud, LocalInstanceController
 from apiserver.controllers.clouds.local import SCHEME as LOCAL_SCHEME
-from apiserver.controllers.clouds.local import LocalCloud, LocalInstanceController
 from apiserver.controllers.clouds.node_controllers import (
     UNINITIALIZED,
     CloudNodeController,

@@ -22,6 +22,8 @@ from apiserver.objects.semantics.services import is_headless, service_key_of
 
 TTL_S = 5
 """The TTL of all records, as in CoreDNS. It is short, because endpoints change often."""
+MAX_ADDITIONAL = 64
+"""The SRV records whose targets get their addresses in the same response, which HAProxy reads. A client looks up the others."""
 _BY_ADDRESS = "address"
 
 
@@ -66,6 +68,10 @@ class ClusterNames:
             response.answer.append(
                 dns.rrset.from_text(question.name, TTL_S, "IN", type, *values[first:], *values[:first])
             )
+        for target in dict.fromkeys(value.split()[-1] for value in data.get("SRV", ())[:MAX_ADDITIONAL]):
+            found = self._find(target.removesuffix(f".{self._domain}.").split(".")) or ()
+            if addresses := [value for type, value in found if type == "A"]:
+                response.additional.append(dns.rrset.from_text(target, TTL_S, "IN", "A", *addresses))
         if records is None:
             response.set_rcode(dns.rcode.NXDOMAIN)
         if not data:

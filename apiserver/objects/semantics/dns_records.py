@@ -1,9 +1,10 @@
 """The DNS records of Services and pods. No I/O.
 
     web.default.svc.cluster.local               A, AAAA: the Service's address; without one (headless), those of its ready pods
+                                                SRV: each port, with the name of the Service; headless: of each ready pod
                                                 CNAME: the other name, for a Service of type ExternalName
-    _http._tcp.web.default.svc.cluster.local    SRV: port and name of the Service; headless: of each ready pod
-    db-0.db.default.svc.cluster.local           A, AAAA: one ready pod, by its host name
+    _http._tcp.web.default.svc.cluster.local    SRV: the same, for one named port
+    db-0.db.default.svc.cluster.local           A, AAAA, SRV: one ready pod, by its host name
     10-244-0-2.default.pod.cluster.local        A: the address in the name
 
 Source: Kubernetes DNS-Based Service Discovery 1.0.1. Upstream: the kubernetes plugin of CoreDNS.
@@ -12,7 +13,7 @@ Source: Kubernetes DNS-Based Service Discovery 1.0.1. Upstream: the kubernetes p
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from ipaddress import IPv4Address
 from typing import NamedTuple
 
@@ -27,11 +28,11 @@ Records = list[tuple[str, str]]
 
 
 class NamedEndpoint(NamedTuple):
-    """A ready endpoint. `ports` has the numbers of its named ports, by name and lower-case protocol."""
+    """A ready endpoint. For a Service with a cluster IP, the Service itself has the same form, with the host name ""."""
 
     hostname: str
     address: str
-    ports: Mapping[tuple[str, str], int]
+    ports: Sequence[api.ServicePort | api.DiscoveryV1EndpointPort]
 
 
 def list_records(view: View, labels: Sequence[str], domain: str = "cluster.local") -> Records | None:
@@ -57,22 +58,20 @@ def _find_in_service(view: View, service: api.Service, inner: list[str], domain:
     spec, name = service["spec"], name_service(service, domain)
     if spec.get("type") == "ExternalName":
         return [] if inner else [("CNAME", spec["externalName"].rstrip(".") + ".")]
-    endpoints = list_named_endpoints(view, service)
+    if len(inner) == 1 or is_headless(spec):
+        hosts = list(list_named_endpoints(view, service))
+    else:
+        hosts = [NamedEndpoint("", address, spec.get("ports") or ()) for address in list_cluster_addresses(service)]
     match inner:
-        case [] if is_headless(spec):
-            return _build_address_records([each.address for each in endpoints])
-        case []:
-            return _build_address_records(list_cluster_addresses(service))
         case [port, protocol] if port[:1] == protocol[:1] == "_":
-            wanted = port[1:], protocol[1:]
-            if is_headless(spec):
-                targets = [(each.ports.get(wanted), f"{each.hostname}.{name}") for each in endpoints]
-            else:
-                targets = [(_name_ports(spec.get("ports") or ()).get(wanted), name)]
-            return [("SRV", f"0 100 {number} {target}") for number, target in targets if number] or None
+            return _build_service_records(hosts, name, (port[1:], protocol[1:])) or None
         case [hostname]:
-            return _build_address_records([each.address for each in endpoints if each.hostname == hostname])
-    return None
+            hosts = [host for host in hosts if host.hostname == hostname]
+        case [_, *_]:
+            return None
+    addresses = dict.fromkeys(host.address for host in hosts)
+    records = [("AAAA" if ":" in address else "A", address) for address in addresses]
+    return [*records, *_build_service_records(hosts, name)] or None
 
 
 def list_named_endpoints(view: View, service: api.Service) -> Iterator[NamedEndpoint]:
@@ -81,7 +80,7 @@ def list_named_endpoints(view: View, service: api.Service) -> Iterator[NamedEndp
     for endpoint_slice in view.list_slices(f"{metadata['namespace']}/{metadata['name']}"):
         if endpoint_slice["addressType"] == "FQDN":
             continue
-        ports = _name_ports(endpoint_slice.get("ports") or ())
+        ports = endpoint_slice.get("ports") or ()
         for endpoint in endpoint_slice.get("endpoints") or ():
             if is_endpoint_ready(endpoint):
                 address = endpoint["addresses"][0]
@@ -94,10 +93,12 @@ def name_service(service: api.Service, domain: str) -> str:
     return f"{metadata['name']}.{metadata['namespace']}.svc.{domain}."
 
 
-def _build_address_records(addresses: Sequence[str]) -> Records | None:
-    return [("AAAA" if ":" in address else "A", address) for address in dict.fromkeys(addresses)] or None
-
-
-def _name_ports(ports: Sequence[api.ServicePort | api.DiscoveryV1EndpointPort]) -> dict[tuple[str, str], int]:
-    named = [port for port in ports if port.get("name") and port.get("port")]
-    return {(port["name"], (port.get("protocol") or "TCP").lower()): port["port"] for port in named}
+def _build_service_records(hosts: Sequence[NamedEndpoint], name: str, wanted: tuple[str, str] | None = None) -> Records:
+    """Returns an SRV record for each host and port, or only for the `wanted` name and lower-case protocol of a port."""
+    targets = [
+        f"{port['port']} {f'{host.hostname}.' if host.hostname else ''}{name}"
+        for host in hosts
+        for port in host.ports
+        if port.get("port") and wanted in (None, (port.get("name") or None, (port.get("protocol") or "TCP").lower()))
+    ]
+    return [("SRV", f"0 {max(1, 100 // len(targets))} {target}") for target in dict.fromkeys(targets)]

@@ -33,6 +33,11 @@ MAX_PORT = 65535
 DNS_NAMESPACE, DNS_PORT = "kube-system", 53
 API_SERVER_KEY = "default/kubernetes"
 """The Service of the API server."""
+API_SERVER_ADDRESS = "192.0.0.8"
+"""The address in the endpoints of that Service if the server listens on 127.0.0.1, which in a pod is the pod itself.
+
+It is the dummy address of RFC 7600, so no host has it. The networks of pods lead it to the server.
+"""
 API_SERVER_PORTS = (443, 6443)
 """The ports behind that Service in most clusters."""
 PRIVATE_NETWORKS = tuple(map(IPv4Network, ("10.0.0.0/8", "172.16.0.0/12", "192.168.0.0/16")))

@@ -2,6 +2,7 @@
 
     a cluster IP, an external IP, a load balancer, a node port   ─► the endpoints of the Service, or an obstacle
     a hostPort                                                   ─► its pod
+    an endpoint of the Service `kubernetes`                      ─► the API server
     any other address                                            ─► that address
 
 `route_address` answers for one connection, for the rule `run`, for `can_connect` and for simulated clients. Real nodes must cover
@@ -32,6 +33,7 @@ from apiserver.objects.semantics.network_policies import (
     Route,
     list_addresses,
     list_served_ports,
+    list_slice_endpoints,
 )
 from apiserver.objects.semantics.services import HEADLESS, Network, is_endpoint_ready
 
@@ -98,7 +100,7 @@ class Obstacle(Enum):
     @property
     def is_silent(self) -> bool:
         """Whether the packets are dropped, so that the connection hangs. Otherwise it is refused."""
-        return self in (Obstacle.NO_LOCAL_ENDPOINT, Obstacle.NO_ENDPOINT_ON_NODE, Obstacle.SOURCE_RANGE)
+        return self not in (Obstacle.NO_PORT, Obstacle.NO_ENDPOINT)
 
 
 class Builtin(Enum):
@@ -131,7 +133,8 @@ class ServicePort(NamedTuple):
     Attributes:
         name: "namespace/service/port".
         protocol: "tcp", "udp" or "sctp".
-        addresses: The cluster IP, followed by the external IPs and the addresses of load balancers.
+        addresses: The cluster IP, followed by the external IPs and the addresses of load balancers. A load balancer with
+            `ipMode: Proxy` counts only on loopback, where no pod could reach the load balancer itself.
         endpoints: The endpoints that get new connections.
         node_port: The NodePort, or 0.
         affinity_s: The idle timeout of session affinity. With 0, each connection gets a random endpoint.
@@ -140,6 +143,7 @@ class ServicePort(NamedTuple):
             to the cluster IP, by node name. None with the policy `Cluster`.
         external_endpoints: With `externalTrafficPolicy: Local`, the endpoints that get the connections from outside the
             cluster to a node's node port, by node name. None with the policy `Cluster`.
+        source_ranges: The CIDRs of the only clients that an address admits, for the load balancers that have such a list.
     """
 
     name: str
@@ -152,6 +156,7 @@ class ServicePort(NamedTuple):
     serving: tuple[Endpoint, ...] = ()
     local_endpoints: Mapping[str, tuple[Endpoint, ...]] | None = None
     external_endpoints: Mapping[str, tuple[Endpoint, ...]] | None = None
+    source_ranges: Mapping[str, tuple[str, ...]] = frozendict()
 
 
 class Candidate(NamedTuple):
@@ -179,6 +184,8 @@ def route_address(view: View, source: Source, address: str, port: int, protocol:
     if not node:
         if services:
             return route_service(view, source, services[0], address, port, protocol)
+        if protocol == "TCP" and (address, port) in list_slice_endpoints(view.list_slices(API_SERVER_KEY)):
+            return Routing(builtin=Builtin.API_SERVER)
         return Routing(((address, port),))
     if (found := find_node_port(view, port, protocol)) is not None:
         return route_service(view, source, found[0], address, found[1], protocol)
@@ -353,7 +360,12 @@ def _read_port(
     service: api.Service, entry: api.ServicePort, slices: Sequence[api.EndpointSlice], version: int
 ) -> ServicePort:
     spec, protocol = service["spec"], entry.get("protocol") or "TCP"
-    balancers = [each["ip"] for each in _list_ingress(service) if each.get("ipMode") != "Proxy"]
+    balancers = [
+        each["ip"] for each in _list_ingress(service) if each.get("ipMode") != "Proxy" or each["ip"].startswith("127.")
+    ]
+    source_ranges = {}
+    if balancers and (ranges := list_source_ranges(service)):
+        source_ranges = dict.fromkeys(balancers, tuple(str(each) for each in ranges if each.version == version))
     addresses = dict.fromkeys([*list_cluster_addresses(service), *(spec.get("externalIPs") or ()), *balancers])
     affinity_s = 0
     if spec.get("sessionAffinity") == "ClientIP":
@@ -373,6 +385,7 @@ def _read_port(
         tuple(sorted({each.endpoint for each in candidates if each.is_ready or each.is_serving})),
         _choose_local_endpoints(candidates) if spec.get("internalTrafficPolicy") == "Local" else None,
         _choose_local_endpoints(candidates) if spec.get("externalTrafficPolicy") == "Local" else None,
+        source_ranges,
     )
 
 
@@ -396,6 +409,17 @@ def list_candidates(slices: Iterable[api.EndpointSlice], entry: api.ServicePort)
                     is_serving=conditions.get("serving") is not False,  # an unknown state counts as serving
                     is_terminating=bool(conditions.get("terminating")),
                 )
+
+
+def find_leaving_endpoints(old: api.EndpointSlice, new: api.EndpointSlice | None) -> list[api.Endpoint]:
+    """Returns the endpoints that were ready in an EndpointSlice, and are terminating or gone in its new version."""
+    staying = {
+        endpoint["addresses"][0]
+        for endpoint in (new.get("endpoints") if new else None) or ()
+        if is_endpoint_ready(endpoint) or not (endpoint.get("conditions") or {}).get("terminating")
+    }
+    ready = filter(is_endpoint_ready, old.get("endpoints") or ())
+    return [endpoint for endpoint in ready if endpoint["addresses"][0] not in staying]
 
 
 def _choose_endpoints(candidates: Sequence[Candidate]) -> tuple[Endpoint, ...]:

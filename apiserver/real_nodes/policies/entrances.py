@@ -1,4 +1,4 @@
-"""Judges the connections that this process relays into the pod network: at a hostPort, a node port or a load balancer.
+"""Judges the connections that this process relays from the host: at a hostPort, a node port or a load balancer.
 
 The packet filter sees them as connections of the node itself, which are exempt.
 """

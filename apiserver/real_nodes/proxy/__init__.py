@@ -15,4 +15,5 @@ Upstream: pkg/proxy and CoreDNS.
 
 from apiserver.real_nodes.proxy.batches import pack_commands
 from apiserver.real_nodes.proxy.gateways import Relay, RelayTarget
+from apiserver.real_nodes.proxy.rules import CLOSED_PORT
 from apiserver.real_nodes.proxy.service_proxy import ServiceNetwork, ServiceProxy

@@ -10,7 +10,7 @@ from functools import partial
 from ipaddress import IPv4Address
 from typing import NamedTuple
 
-from apiserver.objects.semantics.network_policies import API_SERVER_KEY
+from apiserver.objects.semantics.network_policies import API_SERVER_ADDRESS, API_SERVER_KEY
 from apiserver.objects.semantics.routing import Endpoint, ServicePort
 from apiserver.protocols.forwarding import connect_local_datagrams, forward, open_port
 from apiserver.real_nodes.runtimes.node_network import NodeNamespace, connect_outside
@@ -70,7 +70,11 @@ class Gateways:
         if not outside:
             return [*ports]
         gateways = {target: address for target, (address, _) in servers.items()}
-        return [_replace(port, outside, gateways) for port in ports]
+        replaced = [_replace(port, outside, gateways) for port in ports]
+        for (protocol, (address, port)), gateway in gateways.items():
+            if (key, address) == (API_SERVER_KEY, API_SERVER_ADDRESS):  # a pod may dial this endpoint itself
+                replaced.append(ServicePort(f"{key}/endpoint/{port}", protocol, (address,), port, (gateway,)))
+        return replaced
 
     async def _open_udp(self, endpoint: Endpoint) -> tuple[Endpoint, _Server]:
         """Returns the address and the server of a new gateway, which has a socket of the host for each client."""
@@ -87,6 +91,8 @@ class Gateways:
         listener = self._node.new_socket()
         listener.bind((self._node.address, 0))
         address = listener.getsockname()
+        if (key, endpoint[0]) == (API_SERVER_KEY, API_SERVER_ADDRESS):
+            endpoint = "127.0.0.1", endpoint[1]
         if key == API_SERVER_KEY or self._node.open_gateway is None:
             return address, await forward(listener, *endpoint, partial(connect_outside, self._node))
         return address, await self._node.open_gateway(listener, *endpoint)

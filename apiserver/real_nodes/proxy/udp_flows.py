@@ -24,8 +24,8 @@ def find_stale_flows(
     """Returns the flows to a Service that do not lead to one of its serving endpoints.
 
     A flow that began before the Service had rules leads to no endpoint at all, so it is stale too.
-    The flows of a Service that has no serving endpoint, or was deleted, are not stale. They become stale when their
-    destination has an endpoint again. That is what kube-proxy does up to 1.36 (kubernetes/kubernetes#139628).
+    As in kube-proxy 1.37, two kinds of flows stay until their destination has an endpoint again: those of a deleted Service,
+    and those at the node port of a Service without a serving endpoint.
 
     Args:
         ports: The UDP ports whose rules are in force. For the same address, the first port with endpoints wins.
@@ -33,9 +33,8 @@ def find_stale_flows(
     """
     serving: dict[Endpoint, set[Endpoint]] = {}
     for port in ports:
-        if endpoints := {*port.endpoints, *port.serving}:
-            for destination in _list_destinations(port):
-                serving.setdefault(destination, endpoints)
+        for destination in _list_destinations(port):
+            serving[destination] = serving.get(destination) or {*port.endpoints, *port.serving}
 
     stale = []
     for flow in flows:
@@ -50,6 +49,6 @@ def find_stale_flows(
 def _list_destinations(port: ServicePort) -> list[Endpoint]:
     """Returns the addresses and ports to which the clients of a Service port send."""
     destinations = [(address, port.port) for address in port.addresses]
-    if port.node_port:
+    if port.node_port and (port.endpoints or port.serving):
         destinations.append((_ANY_NODE, port.node_port))
     return destinations

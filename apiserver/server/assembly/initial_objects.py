@@ -17,6 +17,7 @@ from typing import NamedTuple
 
 from apiserver.config import ApiServerConfig
 from apiserver.objects.meta import Object, merge_patch
+from apiserver.objects.semantics.network_policies import API_SERVER_ADDRESS
 from apiserver.objects.semantics.services import SERVICE_CIDR_FINALIZER
 from apiserver.server import auth  # loads the modules for RBAC on first use
 
@@ -36,12 +37,17 @@ PRIORITIES = (
 
 
 class ServerNetwork(NamedTuple):
-    """The server's address, and the Service CIDRs."""
+    """The server's address, and the Service CIDRs. `is_secure` is whether pods reach the server over TLS."""
 
     host: str
     port: int
     is_secure: bool
     service_networks: tuple[str, ...]
+
+    @property
+    def endpoint_address(self) -> str:
+        """The address at which pods reach the server."""
+        return API_SERVER_ADDRESS if self.host == "127.0.0.1" else self.host
 
     @property
     def port_name(self) -> str:
@@ -173,7 +179,7 @@ def _kubernetes_service(network: ServerNetwork) -> InitialObject:
 def _endpoints(network: ServerNetwork) -> Object:
     labels = {"endpointslice.kubernetes.io/skip-mirror": "true"}
     port = {"name": network.port_name, "port": network.port, "protocol": "TCP"}
-    subset = {"addresses": [{"ip": network.host}], "ports": [port]}
+    subset = {"addresses": [{"ip": network.endpoint_address}], "ports": [port]}
     metadata = {"name": "kubernetes", "namespace": "default", "labels": labels}
     return {"metadata": metadata, "subsets": [subset]}
 
@@ -183,6 +189,6 @@ def _endpoint_slice(network: ServerNetwork) -> Object:
     return {
         "metadata": {"name": "kubernetes", "namespace": "default", "labels": labels},
         "addressType": "IPv6" if ":" in network.host else "IPv4",
-        "endpoints": [{"addresses": [network.host], "conditions": {"ready": True}}],
+        "endpoints": [{"addresses": [network.endpoint_address], "conditions": {"ready": True}}],
         "ports": [{"name": network.port_name, "port": network.port, "protocol": "TCP"}],
     }

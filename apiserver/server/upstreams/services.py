@@ -17,6 +17,7 @@ from urllib.parse import urlsplit
 from apiserver.errors import not_found, service_unavailable
 from apiserver.objects import api
 from apiserver.objects.meta import Object, check_dns1123_label
+from apiserver.objects.semantics.network_policies import API_SERVER_ADDRESS, API_SERVER_KEY
 from apiserver.objects.semantics.routing import list_candidates
 from apiserver.objects.semantics.services import SERVICE_NAME
 
@@ -139,6 +140,8 @@ class ServiceAddresses:
             raise service_unavailable(f'no endpoints available for service "{name}"')
         chosen = SystemRandom().choice(ready)  # as in kube-apiserver
         host, number = chosen.endpoint
+        if f"{namespace}/{name}" == API_SERVER_KEY and host == API_SERVER_ADDRESS:
+            host = "127.0.0.1"
         upstream = Upstream(
             f"{scheme}://[{host}]:{number}" if ":" in host else f"{scheme}://{host}:{number}", f"{name}.{namespace}.svc"
         )

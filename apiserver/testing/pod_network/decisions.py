@@ -5,8 +5,9 @@ where it goes (objects/semantics/routing.py) ─► one endpoint ─► NetworkP
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from enum import Enum, auto
+from ipaddress import IPv4Address, IPv4Network
 from random import Random
 from typing import NamedTuple
 from urllib.parse import urlsplit
@@ -17,6 +18,7 @@ from apiserver.objects.semantics.network_policies import DNS_PORT, Party, Polici
 from apiserver.objects.semantics.routing import (
     Builtin,
     Endpoint,
+    Obstacle,
     Routing,
     Source,
     View,
@@ -31,6 +33,9 @@ API_PORT, RELAY_PORT = 443, 1
 """The TCP ports of the gateway, besides that of DNS."""
 MAX_AFFINITIES = 10_000
 """The pairs of a client and a Service port with session affinity. With one more, the longest idle pair loses its endpoint."""
+
+_RELAYED = (Obstacle.NO_PORT, Obstacle.NO_ENDPOINT, Obstacle.OTHER_PROXY)
+"""The obstacles that do not concern a Service of `route_service`."""
 
 
 class Reaction(Enum):
@@ -74,6 +79,7 @@ class Facts(NamedTuple):
         links: The links by their addresses, including that of the gateway.
         overrides: The URLs of `route_service`, by the key of their Service.
         find_latest: Returns the newest version of a pod, whose labels may have changed.
+        inside: The CIDRs of the cluster's pods and Services. Their unused addresses are silent.
     """
 
     view: View
@@ -82,6 +88,7 @@ class Facts(NamedTuple):
     read_policies: Callable[[], Policies]
     find_latest: Callable[[api.Pod], api.Pod]
     has_node_failed: Callable[[str], bool]
+    inside: Sequence[IPv4Network]
 
 
 class Decider:
@@ -101,7 +108,9 @@ class Decider:
         relay = _read_relay(url) if url and protocol == "TCP" else None
 
         # Find the end at which the connection arrives.
-        if routing.obstacle is not None and (relay is None or routing.obstacle.is_silent):
+        if routing.service is not None and (node := facts.view.find_node_at(address)) and facts.has_node_failed(node):
+            return Failure(destination, explain_failed_node(f"node/{node}", node), Reaction.HANG)
+        if routing.obstacle is not None and (relay is None or routing.obstacle not in _RELAYED):
             reaction = Reaction.HANG if routing.obstacle.is_silent else Reaction.REFUSE
             return Failure(destination, f"{service} {routing.obstacle.value}", reaction)
         if routing.builtin is not None:
@@ -136,13 +145,19 @@ class Decider:
             return Failure(destination, cause, Reaction.REFUSE)
         if node:
             return Failure(destination, f"the node {node} has no node port and no hostPort {port}", Reaction.REFUSE)
+        if any(IPv4Address(address) in network for network in facts.inside):
+            return Failure(destination, f"no pod and no Service has the address {address}", Reaction.HANG)
         cause = f"no pod has the address {address}, and a process reaches no host outside the cluster"
         return Failure(destination, cause, Reaction.NO_ROUTE)
 
     def keeps_flow(self, client: Link, address: str, port: int, endpoint: Endpoint) -> bool:
         """Returns whether a UDP flow keeps its endpoint after a change of the Services. kube-proxy deletes the stale ones."""
         routing = self._route(client, address, port, "UDP")
-        return routing.builtin is not None or endpoint in (*routing.endpoints, *routing.serving)
+        if routing.service is None or routing.builtin is not None:
+            return True
+        if routing.obstacle is Obstacle.NO_ENDPOINT and self._facts.view.find_node_at(address):
+            return True  # it leaves a node port alone until that has an endpoint again
+        return endpoint in (*routing.endpoints, *routing.serving)
 
     def _route(self, client: Link, address: str, port: int, protocol: str) -> Routing:
         return route_address(self._facts.view, Source(client.address, client.node), address, port, protocol)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import OrderedDict
 from typing import NamedTuple
 
 from apiserver.sandbox.pod_link_init import GATEWAY
@@ -10,7 +11,10 @@ from apiserver.testing.pod_network.links import Link
 from apiserver.testing.pod_network.packets import TCP, UDP, Ends, find_checksum_change, pack_ends, reverse, unpack_ends
 
 MAX_FLOWS = 16_384
-"""With one more, the oldest flow that is no open TCP connection is forgotten. If all are open, a new connection hangs."""
+"""With one more, the least recently used flow that is no open TCP connection is forgotten.
+
+If all are open, a new connection hangs.
+"""
 _FIRST_PORT, _PORTS = 1024, 65536 - 1024
 
 
@@ -23,17 +27,19 @@ class Flow:
         sequence: For TCP, the sequence number of the SYN, which tells a retransmission from a new connection.
         is_accepted: For TCP, whether the server has accepted the connection.
         is_stuck: For TCP, whether a segment of the client has been lost at a failed node.
-        closed_sides: For TCP, which sides have sent a FIN: 1 for the client, plus 2 for the server.
-        used_s: For UDP, when the client last sent a datagram.
-        changes: For UDP, the count of the changes of Services at that time.
+        final_acks: For TCP, the number that acknowledges the FIN of a side, by the `is_response` of that side's leg.
+        finished: For TCP, the sides whose FIN is acknowledged, so that all their data has arrived.
+        used_s: For UDP, when the last datagram passed, in either direction.
+        changes: For UDP, the count of the changes of Services when the endpoint was last checked.
     """
 
     __slots__ = (
         "arrived",
         "changes",
         "client",
-        "closed_sides",
         "delivery",
+        "final_acks",
+        "finished",
         "is_accepted",
         "is_stuck",
         "protocol",
@@ -46,7 +52,9 @@ class Flow:
         self.protocol, self.client, self.delivery, self.sent, self.arrived = protocol, client, delivery, sent, arrived
         self.sequence = b""
         self.is_accepted = self.is_stuck = False
-        self.closed_sides = self.changes = 0
+        self.final_acks: dict[bool, bytes] = {}
+        self.finished: set[bool] = set()
+        self.changes = 0
         self.used_s = 0.0
 
 
@@ -66,7 +74,7 @@ class FlowTable:
     def __init__(self) -> None:
         self.legs: dict[int, dict[Ends, Leg]] = {TCP: {}, UDP: {}}
         self._open: dict[Flow, None] = {}
-        self._expendable: dict[Flow, None] = {}  # the oldest is first
+        self._expendable: OrderedDict[Flow, None] = OrderedDict()  # the least recently used is first
 
     def add(self, protocol: int, client: Link, sent: Ends, delivery: Delivery) -> Leg | None:
         """Adds a flow, and returns the direction from its client. Returns None if the table is full."""
@@ -95,13 +103,26 @@ class FlowTable:
         del self._expendable[flow]
         self._open[flow] = None
 
-    def mark_closed(self, leg: Leg) -> None:
-        """Records a FIN. The flow stays for the last acknowledgments."""
-        flow = leg.flow
-        flow.closed_sides |= 2 if leg.is_response else 1
-        if flow.closed_sides == 3 and flow in self._open:
-            del self._open[flow]
-            self._expendable[flow] = None
+    def mark_used(self, flow: Flow, now_s: float) -> None:
+        """Records a datagram."""
+        flow.used_s = now_s
+        self._expendable.move_to_end(flow)
+
+    def record_ack(self, leg: Leg, number: bytes) -> None:
+        """Records an acknowledgment after a FIN, and forgets the connection once both FINs have one."""
+        flow, other_side = leg.flow, not leg.is_response
+        if flow.final_acks.get(other_side) == number:
+            flow.finished.add(other_side)
+            if len(flow.finished) == 2:
+                self.remove(flow)
+
+    def is_sending(self, link: Link) -> bool:
+        """Returns whether a link has a connection on which its data, or the end of it, has not arrived yet."""
+        return any(
+            sender is link and is_response not in flow.finished
+            for flow in self._open
+            for sender, is_response in ((flow.client, False), (flow.delivery.link, True))
+        )
 
     def remove(self, flow: Flow) -> None:
         self._open.pop(flow, None)

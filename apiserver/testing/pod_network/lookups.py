@@ -52,7 +52,7 @@ def _explain_name(view: View, name: str, aliases: int = _MAX_ALIASES) -> str | N
         return None
     labels = name.removesuffix(f".{DEFAULT_DOMAIN}").split(".")
     records = dict(list_records(view, labels) or ())
-    if records.keys() - {"AAAA", "CNAME"}:
+    if "A" in records or (records and records.keys().isdisjoint({"AAAA", "CNAME"})):
         return ""
     if len(labels) < 3 or labels[-1] != "svc" or (service := find_service(view, f"{labels[-2]}/{labels[-3]}")) is None:
         return None

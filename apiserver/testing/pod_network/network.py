@@ -1,7 +1,9 @@
 """The network of one control plane: which pods have a link, and when the router and the gateway run.
 
 A link outlasts the processes of its pod, as a pod's sandbox does, so the kernel still delivers what a process has sent before its
-exit. The router starts with the first process of the rule `run`. For an operator it starts with the first packet, because most
+exit. For that, it also outlasts the pod, by at most LINGER_S.
+
+The router starts with the first process of the rule `run`. For an operator it starts with the first packet, because most
 operators talk only to the API server, which they reach directly.
 """
 
@@ -10,12 +12,16 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
+from ipaddress import IPv4Network
 from random import Random
 from typing import TYPE_CHECKING
 
 from apiserver.client import Informer, InformerFactory, is_finished, key_of
 from apiserver.errors import ORDINARY_ERRORS
+from apiserver.features.delays import DELAY_TABLES
+from apiserver.nodes.endpoint_lag import EndpointLag
 from apiserver.nodes.network_view import NetworkView
+from apiserver.nodes.simulated.node.addresses import POD_NETWORK
 from apiserver.objects import api
 from apiserver.objects.semantics.network_policies import API_SERVER_KEY, Policies, list_addresses, list_slice_endpoints
 from apiserver.objects.semantics.routing import list_cluster_addresses
@@ -27,11 +33,15 @@ from apiserver.testing.pod_network.links import Link
 from apiserver.testing.pod_network.router import Router
 from kvcluster.support.concurrency.lifecycle import finish
 from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
     from apiserver.testing.local_backend import LocalBackend
 
 USER_AGENT = "kube-proxy/kvcluster"
+LINGER_S = 5.0
+"""For how many real seconds an ended pod can still send. A kubelet removes a pod's network a few seconds after its last exit."""
+LINGER_POLL_S = 0.05
 NO_IPV6 = "The network of processes has only IPv4, so a process cannot reach the IPv6 address of a Service or of a pod."
 WITHOUT_NETWORK = (
     "A process reaches only the API server, and the URLs with localhost in its command and in `env`. "
@@ -48,6 +58,8 @@ class PodNetwork:
         self._stand_ins = cluster.planes.current.builtin.stand_ins
         self._owners = 0
         self._links: dict[str, Link] = {}  # by address
+        self._lingering: set[Link] = set()  # those of ended pods, which get no new connection
+        self._addresses_of_processes: set[str] = set()  # including those of closed links
         self._joining = asyncio.Lock()
         self._tasks = Tasks(lambda error: None, expected=(NoLinkError, *ORDINARY_ERRORS))  # `join` raises these
         self._cleanup = AsyncExitStack()
@@ -78,7 +90,8 @@ class PodNetwork:
         try:
             await self._cleanup.aclose()
         finally:
-            for link in sorted(self._links.values(), key=lambda link: link.pod is None):  # the gateway is last
+            links = [*self._lingering, *self._links.values()]
+            for link in sorted(links, key=lambda link: link.pod is None):  # the gateway is last
                 self._close_link(link)
 
     # ---- links ----
@@ -109,6 +122,7 @@ class PodNetwork:
         replaced, self._links[link.address] = self._links.get(link.address), link
         if replaced is not None:
             self._close_if_unused(replaced)
+        self._addresses_of_processes.add(link.address)
         self._listen(link)
 
     def _listen(self, link: Link) -> None:
@@ -125,13 +139,32 @@ class PodNetwork:
         self._start()
 
     def _close_if_unused(self, link: Link) -> None:
-        if link.users or link.pod is None:
+        if link.users or link.pod is None or link in self._lingering:
             return
         pod = None if self._pods is None else self._pods.store.find(key_of(link.pod))
         is_alive = pod is not None and _is_shared(link, pod) and not is_finished(pod)
         has_moved = pod is not None and link.address not in (list_addresses(pod) or [link.address])  # after a reboot
-        if not is_alive or has_moved or self._links.get(link.address) is not link:
+        if is_alive and not has_moved and self._links.get(link.address) is link:
+            return
+        if has_moved or not self._is_sending(link):
             self._close_link(link)
+            return
+        if self._links.get(link.address) is link:
+            del self._links[link.address]
+        self._lingering.add(link)
+        self._tasks.start(self._close_when_sent(link), "last data of a pod")
+
+    def _is_sending(self, link: Link) -> bool:
+        if self._router is None or link.is_down:
+            return False
+        self._router.read(link)
+        return self._router.flows.is_sending(link)
+
+    async def _close_when_sent(self, link: Link) -> None:
+        deadline_s = unpatched.monotonic() + LINGER_S
+        while self._is_sending(link) and unpatched.monotonic() < deadline_s:  # noqa: ASYNC110 - keeps the router simple
+            await unpatched.sleep(LINGER_POLL_S)
+        self._close_link(link)
 
     def _close_link(self, link: Link) -> None:
         asyncio.get_running_loop().remove_reader(link.opened.wire.fileno())
@@ -139,6 +172,7 @@ class PodNetwork:
             self._router.forget(link)
         if self._links.get(link.address) is link:
             del self._links[link.address]
+        self._lingering.discard(link)
         link.opened.close()
 
     def _on_pod_changed(self, pod: api.Pod) -> None:
@@ -146,7 +180,7 @@ class PodNetwork:
             self._close_if_unused(link)
 
     def _on_node_health_changed(self) -> None:
-        for link in self._links.values():
+        for link in (*self._links.values(), *self._lingering):
             link.is_down = self._stand_ins.has_node_failed(link.node)
 
     # ---- the router and the gateway ----
@@ -182,7 +216,13 @@ class PodNetwork:
             return latest if latest is not None and latest["metadata"]["uid"] == pod["metadata"]["uid"] else pod
 
         overrides = cluster.api_server.service_addresses.overrides
-        facts = Facts(view, self._links, overrides, read_policies, find_latest, self._stand_ins.has_node_failed)
+        config = cluster.api_server.config
+        inside = [
+            POD_NETWORK,
+            *(IPv4Network(cidr, strict=False) for cidr in config.service_networks if ":" not in cidr),
+        ]
+        facts = Facts(view, self._links, overrides, read_policies, find_latest, self._stand_ins.has_node_failed, inside)
+        EndpointLag(view, DELAY_TABLES[config.delays].proxy_sync_s, self._tasks, self._addresses_of_processes).start()
         router = Router(Decider(facts, Random(cluster.settings.seed)), view, self._attempts, cluster.timers)
         await Gateway(self._links, router, view, self._attempts).open(cluster.planes.listener, self._cleanup)
 

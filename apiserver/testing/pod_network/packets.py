@@ -17,7 +17,7 @@ ICMP, TCP, UDP = 1, 6, 17
 ETHERNET, IP, TRANSPORT = 10, 24, 44
 """The offsets of the headers."""
 PROTOCOL, CHECKSUM, ENDS, ENDS_END = IP + 9, IP + 10, IP + 12, TRANSPORT + 4
-SEQUENCE, FLAGS = TRANSPORT + 4, TRANSPORT + 13
+SEQUENCE, ACKNOWLEDGED, HEADER_LENGTH, FLAGS = TRANSPORT + 4, TRANSPORT + 8, TRANSPORT + 12, TRANSPORT + 13
 FIN, SYN, RST, ACK = 0x01, 0x02, 0x04, 0x10
 PLAIN_IPV4 = 0x45
 MAX_FRAME_BYTES = IP + MTU
@@ -61,6 +61,12 @@ def read_closed_port(frame: Frame) -> Ends | None:
     if bytes(frame[TRANSPORT : TRANSPORT + 2]) != bytes([_UNREACHABLE, NO_PORT]) or len(frame) < _QUOTE + 24:
         return None
     return bytes(frame[_QUOTE + 12 : _QUOTE + 24]) if frame[_QUOTE + 9] == UDP else None
+
+
+def find_final_ack(frame: Frame) -> bytes:
+    """Returns the number that acknowledges a segment with a FIN, as a segment has it."""
+    payload_bytes = len(frame) - TRANSPORT - 4 * (frame[HEADER_LENGTH] >> 4)
+    return ((int.from_bytes(frame[SEQUENCE:ACKNOWLEDGED]) + payload_bytes + 1) % 2**32).to_bytes(4)
 
 
 def build_reset(frame: Frame) -> bytearray:

@@ -11,6 +11,7 @@ from apiserver.testing.pod_network.flows import MAX_FLOWS, Flow, FlowTable, Leg
 from apiserver.testing.pod_network.links import Link
 from apiserver.testing.pod_network.packets import (
     ACK,
+    ACKNOWLEDGED,
     CHECKSUM,
     ENDS,
     ENDS_END,
@@ -29,6 +30,8 @@ from apiserver.testing.pod_network.packets import (
 
 MAX_BATCH = 256
 """The packets of one pod in one turn of the event loop, so that a large transfer does not stop the cluster."""
+MAX_LAST_BATCHES = 64
+"""The batches of a link that is closed. They hold more of the smallest packets than its queue does."""
 UDP_IDLE_S = 120.0
 """After this much of the cluster's time without a datagram, the next one begins a new flow (nf_conntrack_udp_timeout_stream)."""
 
@@ -44,13 +47,14 @@ class Router:
         self._clock = clock
         self._buffer = memoryview(bytearray(packets.MAX_FRAME_BYTES))
 
-    def read(self, link: Link) -> None:
+    def read(self, link: Link) -> bool:
+        """Passes a batch of packets on. Returns whether the link may have more."""
         receive, buffer = link.opened.wire.recv_into, self._buffer
         for _ in range(MAX_BATCH):
             try:
                 frame = buffer[: receive(buffer)]
             except OSError:
-                return
+                return False
             if link.is_down or len(frame) < SEQUENCE + 4 or frame[IP] != packets.PLAIN_IPV4:
                 continue
             protocol = frame[PROTOCOL]
@@ -60,10 +64,13 @@ class Router:
                 self._on_datagram(link, frame)
             elif protocol == ICMP:
                 self._on_error(frame)
+        return True
 
     def forget(self, link: Link) -> None:
         """Passes the last packets of a link on, such as the FINs of a killed process, and forgets its flows."""
-        self.read(link)
+        for _ in range(MAX_LAST_BATCHES):
+            if not self.read(link):
+                break
         self.flows.remove_link(link)
 
     def record(self, client: Link, destination: str, cause: str = "") -> None:
@@ -97,8 +104,10 @@ class Router:
             if leg.is_response and not flow.is_accepted:
                 self.record(flow.client, flow.delivery.destination, flow.delivery.refusal)
             self.flows.remove(flow)
-        elif flags & FIN:
-            self.flows.mark_closed(leg)
+        elif flags & FIN or flow.final_acks:
+            if flags & FIN:
+                flow.final_acks[leg.is_response] = packets.find_final_ack(frame)
+            self.flows.record_ack(leg, bytes(frame[ACKNOWLEDGED : ACKNOWLEDGED + 4]))
         elif flags & SYN and leg.is_response and not flow.is_accepted:
             self.flows.mark_accepted(flow)
             self.record(flow.client, flow.delivery.destination)
@@ -106,8 +115,8 @@ class Router:
     def _on_datagram(self, sender: Link, frame: memoryview) -> None:
         ends = bytes(frame[ENDS:ENDS_END])
         leg = self.flows.legs[UDP].get(ends)
+        now_s = self._clock.monotonic_s()
         if leg is None or not leg.is_response:
-            now_s = self._clock.monotonic_s()
             if leg is not None and self._is_stale(leg.flow, now_s):
                 self.flows.remove(leg.flow)
                 leg = None
@@ -115,7 +124,8 @@ class Router:
                 if (leg := self._open(sender, frame, ends)) is None:
                     return
                 self.record(sender, leg.flow.delivery.destination)  # only a closed port would respond for certain
-            leg.flow.used_s, leg.flow.changes = now_s, self._view.changes
+            leg.flow.changes = self._view.changes
+        self.flows.mark_used(leg.flow, now_s)
         self._forward(leg, frame)
 
     def _is_stale(self, flow: Flow, now_s: float) -> bool:

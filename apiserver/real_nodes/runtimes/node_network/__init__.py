@@ -27,7 +27,9 @@ from apiserver.real_nodes.runtimes.node_network.egress import (
 from apiserver.real_nodes.runtimes.node_network.host_ports import HostPorts
 from apiserver.real_nodes.runtimes.node_network.memory_limits import MemoryLimits
 from apiserver.real_nodes.runtimes.node_network.namespace import (
+    LOAD_BALANCER_RANGE,
     NODE_RANGE,
+    POD_SETTINGS,
     NamespacesRejectedError,
     NodeNamespace,
     RunningProcess,

@@ -7,7 +7,9 @@ reported the pod's address.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Sequence
+
+from apiserver.objects.semantics.routing import ServicePort
 
 
 class PodLocations:
@@ -15,10 +17,14 @@ class PodLocations:
 
     Attributes:
         on_added: Awaited after a pod was added. The Service proxy sets it, to write the pod's rules before the pod starts.
+        host_ports: The hostPorts that other pods can reach, by the address of their pod.
+        on_host_ports: Called after they have changed. The Service proxy sets it.
     """
 
     def __init__(self) -> None:
         self.on_added: Callable[[], Awaitable[None]] | None = None
+        self.host_ports: dict[str, Sequence[ServicePort]] = {}
+        self.on_host_ports: Callable[[], object] = lambda: None
         self._node_names: dict[str, str] = {}  # by the node's address
         self._pods: dict[str, tuple[str, str]] = {}  # (pod address, node address) by sandbox ID
 
@@ -45,6 +51,13 @@ class PodLocations:
     def remove(self, sandbox_id: str) -> None:
         """Forgets a pod, if it was recorded."""
         self._pods.pop(sandbox_id, None)
+
+    def set_host_ports(self, address: str, ports: Sequence[ServicePort]) -> None:
+        """Replaces the hostPorts of the pod with this address."""
+        self.host_ports.pop(address, None)
+        if ports:
+            self.host_ports[address] = ports
+        self.on_host_ports()
 
     def nodes_by_address(self) -> dict[str, str]:
         """Returns the node name for each pod address. If an address was reused, the newest pod counts."""

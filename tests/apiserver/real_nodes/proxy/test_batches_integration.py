@@ -32,7 +32,7 @@ def service(first: int = 0, ports: int = 1, endpoints: int = 1, nodes: int = 0, 
     "size", [{"ports": 300}, {"endpoints": 6000}, {"endpoints": 700, "affinity_s": 60}, {"nodes": 1000}], ids=str
 )
 async def test_a_large_service_is_created_changed_and_deleted(node, size):
-    base_table = build_base_table(node.address, "10.96.0.0/12")
+    base_table = build_base_table(node.address, str(node.pod_cidr), "10.96.0.0/12")
     await node.run("nft", "-f", "-", stdin=base_table.encode())
     empty = await node.run("nft", "list", "ruleset")
     written = NO_RULES

@@ -6,7 +6,7 @@ import pytest
 
 from apiserver.objects.semantics.routing import ServicePort, read_service
 from apiserver.real_nodes.proxy.batches import build_batches
-from apiserver.real_nodes.proxy.rules import NO_RULES, build_rules
+from apiserver.real_nodes.proxy.rules import build_rules
 from apiserver.real_nodes.proxy.udp_flows import find_stale_flows
 from apiserver.real_nodes.runtimes.node_network import UdpFlow
 from apiserver.real_nodes.runtimes.node_network.pod_locations import PodLocations
@@ -72,10 +72,11 @@ def test_services_without_an_address_have_no_ports(spec):
 
 
 def test_addresses_of_load_balancers_lead_to_the_endpoints():
-    """The exception is a load balancer in Proxy mode, which connects to a NodePort."""
-    ingress = [{"ip": "192.0.2.1"}, {"ip": "127.0.0.1", "ipMode": "Proxy"}, {"hostname": "lb.example"}]
+    """The exception is a load balancer in Proxy mode, which connects to a NodePort, if pods can reach it."""
+    ingress = [{"ip": "192.0.2.1"}, {"ip": "192.0.2.2", "ipMode": "Proxy"}, {"hostname": "lb.example"}]
+    ingress.append({"ip": "127.0.1.1", "ipMode": "Proxy"})
     (port,) = read_service({**web_service(), "status": {"loadBalancer": {"ingress": ingress}}}, [])
-    assert port.addresses == ("10.96.0.20", "192.0.2.1")
+    assert port.addresses == ("10.96.0.20", "192.0.2.1", "127.0.1.1")
 
 
 def test_the_local_policy_chooses_endpoints_for_each_node():
@@ -104,6 +105,7 @@ def test_the_kernel_chooses_an_endpoint_at_random():
         "add chain to_default/web/http/tcp",
         f"add rule to_default/web/http/tcp {choice}",
         "add element addresses { 10.96.0.20 . tcp . 80 : goto to_default/web/http/tcp }",
+        "add element cluster_ips { 10.96.0.20 : goto refuse }",
     ]
 
 
@@ -117,10 +119,16 @@ def test_only_changed_rules_are_written():
     ]
 
 
-def test_a_port_without_endpoints_has_no_rules():
-    assert build_rules([WEB._replace(endpoints=())]) == NO_RULES
+def test_a_port_without_endpoints_refuses_at_every_entrance():
+    idle = WEB._replace(endpoints=(), addresses=("10.96.0.20", "192.0.2.1"), node_port=30080)
+    assert build_rules([idle]).entries == {
+        ("cluster_ips", "10.96.0.20"): "refuse",
+        ("addresses", "192.0.2.1 . tcp . 80"): "unserved",
+        ("node_ports", "tcp . 30080"): "unserved",
+    }
     assert changes([WEB], []) == [
         "delete element addresses { 10.96.0.20 . tcp . 80 }",
+        "delete element cluster_ips { 10.96.0.20 }",
         "flush chain to_default/web/http/tcp",
         "delete chain to_default/web/http/tcp",
     ]
@@ -186,13 +194,14 @@ LOGS = ServicePort("default/logs/514", "udp", ("10.96.0.20", "192.0.2.9"), 514, 
         ((NODE, 30514), ONE, False),
         ((NODE, 30514), (NODE, 30514), True),  # began before the first endpoint
         (("10.96.0.21", 514), ONE, False),  # a deleted Service
-        (("10.96.0.22", 514), ONE, False),  # a Service that has lost its last endpoint
+        (("10.96.0.22", 514), ONE, True),  # a Service that has lost its last endpoint
+        ((NODE, 30515), ONE, False),  # its node port
         (("10.244.0.9", 30514), ("10.244.0.9", 30514), False),  # to a pod, whose port only equals the node port
         ((NODE, 514), (NODE, 514), False),  # to a hostPort
     ],
 )
 def test_a_udp_flow_is_stale_if_its_service_has_only_other_serving_endpoints(destination, server, is_stale):
     flow = UdpFlow("10.244.0.7", 40000, *destination, *server)
-    without_endpoints = ServicePort("default/idle/514", "udp", ("10.96.0.22",), 514, ())
+    without_endpoints = ServicePort("default/idle/514", "udp", ("10.96.0.22",), 514, (), 30515)
     stale = find_stale_flows([flow], [LOGS, without_endpoints], lambda address: address == NODE)
     assert stale == ([flow] if is_stale else [])

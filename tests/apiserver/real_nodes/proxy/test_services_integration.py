@@ -248,9 +248,10 @@ async def test_a_udp_client_that_keeps_its_socket_follows_the_endpoints(world):
         await world.set_endpoints("logs", a={})
         assert await find_receivers() == {"a"}
 
-        # As with kube-proxy, the flows outlast the last endpoint until a replacement is ready, and outlast the Service.
+        # As with kube-proxy, the flows at a node port outlast the last endpoint, and all flows outlast the Service.
         await world.set_endpoints("logs")
-        assert await find_receivers() == {"a"}
+        last, target = [*clients.items()][-1]
+        assert await find_receiver(last, target, servers) == "a"
         await world.set_endpoints("logs", b={})
         assert await find_receivers() == {"b"}
         await world.client.delete("services", "logs", "default")

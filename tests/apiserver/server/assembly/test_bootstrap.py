@@ -73,7 +73,7 @@ async def test_the_first_start_creates_the_initial_objects():
         assert endpoints["subsets"][0]["ports"] == [{"name": "http", "port": port, "protocol": "TCP"}]
         found = await client.get("discovery.k8s.io/v1/endpointslices", "kubernetes", "default")
         assert found["metadata"]["labels"] == {"kubernetes.io/service-name": "kubernetes"}
-        assert found["endpoints"][0]["addresses"] == ["127.0.0.1"]
+        assert found["endpoints"][0]["addresses"] == ["192.0.0.8"]  # in a pod, 127.0.0.1 is the pod
         await server.stop()
 
 

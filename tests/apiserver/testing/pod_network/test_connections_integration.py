@@ -66,11 +66,13 @@ def test_each_failure_looks_as_in_kubernetes_and_has_its_cause_in_the_report(kub
         ("db", "tcp", "ECONNREFUSED", "service/db:80: pod/db is only simulated"),
         ("wbe", "tcp", "unknown", "the name wbe: the name is unknown"),
         ("headless", "tcp", "unknown", "the name headless: service/headless is headless, and has no ready endpoint"),
-        ("10.128.0.250", "tcp", "ENETUNREACH", "10.128.0.250:80: no pod has the address"),
+        ("198.51.100.7", "tcp", "ENETUNREACH", "198.51.100.7:80: no pod has the address"),
     ]:
         assert ask(kube, host, protocol=protocol) == result, host
         assert f"pod/client to {line}" in describe_failures(kube)
     assert len(describe_failures(kube).splitlines()) == 1 + 8
+    assert ask(kube, "10.128.0.250", timeout_s=HANG_S) == "hangs"
+    assert "10.128.0.250:80: no pod and no Service has the address" in describe_failures(kube)
 
     expose(kube, "wbe")
     expose(kube, "empty")

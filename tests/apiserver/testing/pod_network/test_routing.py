@@ -73,3 +73,18 @@ def test_the_service_of_another_proxy_leads_nowhere(kube):
     assert not nc_succeeds(kube, "client", "api", 80)
     with pytest.raises(LookupError, match="another proxy"):
         kube.can_connect("pod/web", "service/api", 80)
+
+
+def test_without_any_policy_a_client_notices_an_unused_address_and_a_failed_node(kube):
+    start(kube)
+    assert nc_succeeds(kube, "before", "api", 80)
+    assert nc_succeeds(kube, "outside", "10.200.0.5", 80)
+    assert not nc_succeeds(kube, "unused", "10.128.0.250", 80)
+    kube.node("node-0").fail()
+    assert not nc_succeeds(kube, "after", "api", 80)
+
+
+def test_an_external_ip_without_endpoints_refuses_only_the_ports_of_its_service(kube):
+    kube.apply(service("idle", HTTP, externalIPs=["198.51.100.7"]))
+    assert not nc_succeeds(kube, "own", "198.51.100.7", 80)
+    assert nc_succeeds(kube, "other", "198.51.100.7", 5432)

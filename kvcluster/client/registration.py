@@ -10,6 +10,9 @@ the value of a successor. The revocation of the lease deletes the key, and spare
 
 A lease that the client has given up in an outage may still hold the key afterward, because a new leader renews all leases.
 So a new session takes the key over from the earlier ones. Otherwise the key would outlast the block.
+
+A restore may bring back the value of a predecessor. Its revision is below that of this registration's last put, whereas that of a
+successor is above it. So the registration takes such a key over too.
 """
 
 from __future__ import annotations
@@ -17,6 +20,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from contextlib import suppress
+from functools import partial
 from types import TracebackType
 from typing import NoReturn
 
@@ -56,6 +60,8 @@ class Registration:
         """The number of sessions that have ended since the key was last known to exist."""
         self._leases: set[int] = set()
         """The leases of this registration that may hold the key."""
+        self._revision = 0
+        """The revision of the last put that is known to have succeeded."""
 
     async def __aenter__(self) -> None:
         if self._first_put is not None:
@@ -100,20 +106,38 @@ class Registration:
         async with session, Mirror(self._client, self._key) as mirror:
             self._leases.add(session.lease)
             if not first_put.done():
-                await self._client.put(self._key, self._value, lease=session.lease)
+                self._revision = (await self._client.put(self._key, self._value, lease=session.lease)).revision
                 if not first_put.done():  # unless the server has stopped meanwhile
                     first_put.set_result(None)
-            elif (kv := (await self._client.get(self._key)).kv) is not None and kv.lease in self._leases:
-                await self._client.put_if(self._key, self._value, mod_revision=kv.mod_revision, lease=session.lease)
-                self._failures = 0
+            else:
+                await self._take_over(session)
             self._leases = {session.lease}
 
             while True:
                 with suppress(TransientError):  # the key exists, so the session must not end
                     await mirror.sync()
-                await mirror.wait(lambda stored: not stored)
-                await self._client.put_if(self._key, self._value, mod_revision=0, lease=session.lease)
-                self._failures = 0
+                await mirror.wait(partial(self._is_missing_or_changed, mirror.get(self._key)))
+                if mirror:
+                    with suppress(TransientError):
+                        await self._take_over(session)
+                else:
+                    await self._put_if(0, session)
+
+    def _is_missing_or_changed(self, value: bytes | None, mirror: Mirror) -> bool:
+        return not mirror or mirror[self._key] != value
+
+    async def _take_over(self, session: Session) -> None:
+        """Replaces the key if it belongs to an earlier session, or if a restore has brought it back."""
+        kv = (await self._client.get(self._key)).kv
+        if kv is None or kv.lease == session.lease:
+            return
+        if kv.lease in self._leases or kv.mod_revision < self._revision:
+            await self._put_if(kv.mod_revision, session)
+
+    async def _put_if(self, mod_revision: int, session: Session) -> None:
+        if result := await self._client.put_if(self._key, self._value, mod_revision=mod_revision, lease=session.lease):
+            self._revision = result.revision
+        self._failures = 0
 
     async def _fail_at_stop(self) -> None:
         await wait_stopped(self._client)

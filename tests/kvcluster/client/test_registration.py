@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import subprocess
+import sys
+from contextlib import AsyncExitStack
 
 import pytest
 
-from kvcluster import AsyncCluster, ClientClosedError, LeaseLost, connect
+from kvcluster import AsyncCluster, ClientClosedError, LeaseLost, ProcessCluster, connect
+from tests.helpers.waiting import WAIT_S
 
 
 async def test_a_key_exists_during_the_block(client, key):
@@ -34,6 +38,33 @@ async def test_the_key_of_a_successor_outlasts_the_block(client, key):
         await successor.__aenter__()
     assert (await client.get(key("a"))).kv.value == b"new"
     await successor.__aexit__(None, None, None)
+
+
+@pytest.mark.integration
+async def test_the_restored_value_of_a_predecessor_is_replaced(tmp_path):
+    options = {"members": 1, "base_port": 0, "state_dir": tmp_path / "state"}
+    snapshot = tmp_path / "backup.db"
+    async with ProcessCluster(**options) as first, connect(first.client_urls) as client:
+        options["base_port"] = int(first.client_urls[0].rpartition(":")[2])
+        async with client.register(b"a", b"old", ttl_s=600):
+            save = [
+                sys.executable,
+                "-m",
+                "kvcluster",
+                "snapshot",
+                "save",
+                snapshot,
+                "--endpoints",
+                first.client_urls[0],
+            ]
+            await asyncio.to_thread(subprocess.run, save, check=True, capture_output=True)
+        async with AsyncExitStack() as restored:
+            async with client.register(b"a", b"new", ttl_s=600):
+                await first.stop()
+                await restored.enter_async_context(ProcessCluster(**options, snapshot=snapshot, bump_revision=1000))
+                async with client.mirror(b"a") as mirror:
+                    await mirror.wait(lambda keys: keys.get(b"a") == b"new", timeout_s=WAIT_S)
+            assert not await client.get(b"a")
 
 
 async def register_forever(client, is_registered):

@@ -78,6 +78,7 @@ from kvcluster.member import (
     check_txn,
     encode_put,
     encode_put_if,
+    omits_leases,
     ops,
     parse_txn,
     plan_put_if,
@@ -375,10 +376,11 @@ class EmbeddedClient(UnaryCalls):
         check_range(request)
         member = await self._wait_readable(request.serializable)
         selected: list[KeyValue] = []
+        with_lease = not omits_leases(request)
 
         def collect(kvs: Sequence[StoredKeyValue]) -> int:
             if request.keys_only:
-                kvs = [kv.without_value() for kv in kvs]
+                kvs = [kv.without_value(with_lease=with_lease) for kv in kvs]
             selected.extend(map(_to_key_value, kvs))
             return 0  # the values are shared with the store
 

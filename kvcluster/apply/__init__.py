@@ -21,7 +21,7 @@ from kvcluster.apply.checks import MAX_TXN_OPS, check_delete_range, check_put, c
 from kvcluster.apply.kv import encode_put
 from kvcluster.apply.membership import Membership, MembershipChange, RaftAttributes, check_urls, encode_change
 from kvcluster.apply.put_if import encode_put_if, plan_put_if
-from kvcluster.apply.ranges import has_filters, scan_limit, select_range
+from kvcluster.apply.ranges import has_filters, omits_leases, scan_limit, select_range
 from kvcluster.apply.requests import KeyRead, PutFields, parse_put, parse_range
 from kvcluster.apply.state import State
 from kvcluster.apply.txn_plan import TxnPlan, parse_txn, plan_txn

@@ -52,6 +52,11 @@ def has_filters(request: KeyRead | pb.RangeRequest) -> bool:
     )
 
 
+def omits_leases(request: KeyRead | pb.RangeRequest) -> bool:
+    """Whether the pairs have no lease. etcd serves keys_only from its index, which has none, unless it sorts by value."""
+    return request.keys_only and request.sort_target != BY_VALUE
+
+
 def _filter(kvs: list[KeyValue], request: KeyRead | pb.RangeRequest) -> list[KeyValue]:
     """Returns the pairs that pass the revision filters. A bound of 0 is no bound."""
     if min_mod := request.min_mod_revision:
@@ -156,9 +161,10 @@ def range_body(view: ReadView, request: KeyRead | pb.RangeRequest) -> Steps[list
         yield sum(map(len, body))
         return body
     pieces: list[bytes] = []
+    keys_only, with_lease = request.keys_only, not omits_leases(request)
 
     def encode(kvs: Sequence[KeyValue]) -> int:
-        encoded = encode_pairs(kvs, keys_only=request.keys_only)
+        encoded = encode_pairs(kvs, keys_only=keys_only, with_lease=with_lease)
         pieces.extend(encoded)
         return sum(map(len, encoded))
 

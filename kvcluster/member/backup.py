@@ -33,6 +33,7 @@ Items = list[tuple[bytes, bytes]]
 
 NUMBER: Final = struct.Struct(">Q")
 STORAGE_VERSION: Final = b"3.6.0"
+"""The version in a snapshot file. etcd 3.7 has the same format, but 3.6 would reject a file with that number."""
 
 
 class Backup:

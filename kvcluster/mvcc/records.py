@@ -143,9 +143,10 @@ class KeyValue:
             return self
         return KeyValue(self.key, self.value, self.create_revision, self.mod_revision, self.version, self.lease)
 
-    def without_value(self) -> KeyValue:
+    def without_value(self, *, with_lease: bool = True) -> KeyValue:
         """Returns a copy without the value, for keys_only responses."""
-        return KeyValue(self.key, b"", self.create_revision, self.mod_revision, self.version, self.lease)
+        lease = self.lease if with_lease else 0
+        return KeyValue(self.key, b"", self.create_revision, self.mod_revision, self.version, lease)
 
     def _fields(self) -> tuple[bytes, bytes, int, int, int, int]:
         return (self.key, self.value, self.create_revision, self.mod_revision, self.version, self.lease)

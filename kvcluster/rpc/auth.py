@@ -69,7 +69,7 @@ class AuthService:
                 for name, (message, op) in _CHANGES.items()
             },
             "Authenticate": build_unary_handler(self._member, pb.AuthenticateRequest, self._authenticate),
-            "AuthStatus": self._read_handler(pb.AuthStatusRequest, self._require_admin, self._status),
+            "AuthStatus": self._read_handler(pb.AuthStatusRequest, self._admit_anyone, self._status),
             "UserAdd": build_unary_handler(self._member, pb.AuthUserAddRequest, self._user_add),
             "UserChangePassword": build_unary_handler(
                 self._member, pb.AuthUserChangePasswordRequest, self._change_password
@@ -188,6 +188,9 @@ class AuthService:
             self._member.read_barrier(lambda error: respond(call, request, error))
 
         return build_unary_handler(self._member, message, handle)
+
+    def _admit_anyone(self, auth_info: AuthInfo, request: Any) -> None:
+        """Needs no user. As in etcd, a call with an invalid token has failed before."""
 
     def _require_admin(self, auth_info: AuthInfo, request: Any) -> None:
         self._auth.check_admin(auth_info)

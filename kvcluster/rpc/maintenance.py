@@ -45,6 +45,7 @@ class MaintenanceService:
             isLearner=member.is_learner,
             storageVersion=CLUSTER_VERSION,
             dbSizeQuota=self._quota_bytes,
+            downgradeInfo=pb.DowngradeInfo(),
         )
         target = member.applier.state.downgrade_target
         if target:

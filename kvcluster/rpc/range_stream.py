@@ -21,7 +21,7 @@ from typing import Final
 from kvcluster import pb
 from kvcluster.auth import SYSTEM, AuthInfo
 from kvcluster.errors import AuthOldRevisionError, CompactedError, EtcdError, NoLeaderError
-from kvcluster.member import Member, check_range, has_filters, range_totals
+from kvcluster.member import Member, check_range, has_filters, omits_leases, range_totals
 from kvcluster.mvcc import ReadView, encode_pairs
 from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.decoding import decode, is_required_leader_missing
@@ -155,8 +155,7 @@ class RangeStream:
             cursor = view.cursor(self._next_key, request.range_end, request.revision, key_count)
             while not cursor.is_done:
                 kvs = cursor.read()
-                # Since 3.7, etcd serves keys_only from its index, which has no leases.
-                encoded = encode_pairs(kvs, keys_only=request.keys_only, with_lease=not request.keys_only)
+                encoded = encode_pairs(kvs, keys_only=request.keys_only, with_lease=not omits_leases(request))
                 pieces += encoded
                 if kvs:
                     self._next_key = kvs[-1].key + b"\0"

@@ -17,10 +17,9 @@ from typing import Final
 
 from kvcluster import pb
 from kvcluster.member import Member
-from kvcluster.member.backup import Backup
+from kvcluster.member.backup import STORAGE_VERSION, Backup
 from kvcluster.rpc.authorizer import RpcAuthorizer
 from kvcluster.rpc.fair import FairQueue
-from kvcluster.rpc.version import CLUSTER_VERSION
 from kvcluster.steps import Steps
 from kvcluster.support.encoding.chunking import resize_chunks
 from kvcluster.wire import HIGH_WATER_BYTES, ServiceCall, codes
@@ -112,7 +111,7 @@ class SnapshotStream:
         yield config.turn_cost // 4  # a step takes some milliseconds, whether it measures the file or sends it
 
     def _send(self, blob: bytes, remaining_bytes: int) -> None:
-        response = pb.SnapshotResponse(blob=blob, remaining_bytes=remaining_bytes, version=CLUSTER_VERSION)
+        response = pb.SnapshotResponse(blob=blob, remaining_bytes=remaining_bytes, version=STORAGE_VERSION.decode())
         self._call.send(response.SerializeToString())
 
     def expire(self) -> None:

@@ -101,6 +101,9 @@ class Driver:
         """The tasks without which the member must not go on. Whoever stops the driver stops them."""
         member.leader_requests.is_stalled = self._is_stalled
         self.on_tick: list[Callable[[], object]] = []
+        self.on_auth_disabled: list[Callable[[], object]] = []
+        """Callbacks that run when authentication has been disabled, before any response is written."""
+        self._has_auth = member.auth.is_enabled
         self.gate = StartGate()
         """Holds the clients of the ports. Embedded clients pass: they have deadlines, and may read without a quorum."""
         self.storage = storage
@@ -337,6 +340,8 @@ class Driver:
         self._is_scheduled = True  # `mark_dirty` needs no other turn, because the flush below writes the output
         try:
             self._drive()
+            if self._has_auth != self.member.auth.is_enabled:
+                self._observe_auth()
             # Cleared before the flush: a connection that drains resumes its watchers, and they need another turn.
             self._is_scheduled = False
             self._flush()
@@ -353,6 +358,12 @@ class Driver:
             for future in changed:
                 if not future.done():
                     future.set_result(None)
+
+    def _observe_auth(self) -> None:
+        self._has_auth = self.member.auth.is_enabled
+        if not self._has_auth:
+            for callback in self.on_auth_disabled:
+                callback()
 
     def _drive(self) -> None:
         """Handles the member's Readies, in the order that member.py requires."""

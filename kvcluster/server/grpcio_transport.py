@@ -12,7 +12,7 @@ from typing import Any
 
 import grpc
 
-from kvcluster.errors import ConfigError
+from kvcluster.errors import ConfigError, StoppedError
 from kvcluster.server.driver import Driver
 from kvcluster.server.keepalive import MAX_STRIKES, KeepalivePolicy
 from kvcluster.server.queued_call import QueuedCall
@@ -32,6 +32,11 @@ CANNOT_CHECK_OWNER = (
     "--transport: grpcio cannot tell which user a client belongs to, and authentication is not enabled; use native, or "
     "admit all users of the host with --insecure (for `kvcluster serve`: without --only-owner)"
 )
+CANNOT_DISABLE_AUTH = (
+    "disabling authentication would admit all users of the host, because --transport grpcio cannot tell which user a "
+    "client belongs to; restart the member with the native transport, or with --insecure"
+)
+AUTH_DISABLE = "/etcdserverpb.Auth/AuthDisable"
 
 
 def _to_ms(duration_s: float) -> int:
@@ -49,7 +54,7 @@ class GrpcioTransport:
     """Serves `methods` on a port with grpc.aio. `max_message_bytes` limits the size of a request.
 
     grpcio does not show a client's socket, so its owner cannot be checked. With `only_owner`, the member therefore fails
-    instead of serving a loopback port without credentials.
+    instead of serving a loopback port without credentials. It rejects `auth disable`, and fails if another member accepts it.
     """
 
     def __init__(
@@ -62,6 +67,8 @@ class GrpcioTransport:
         only_owner: bool = False,
     ) -> None:
         self._only_owner = only_owner
+        self._needs_auth = False
+        """Whether only authentication keeps other users away from a port."""
         self._driver = driver
         self._methods = methods
         self._options = [
@@ -90,14 +97,25 @@ class GrpcioTransport:
         # grpcio cannot adopt a socket, so the waiting clients are disconnected, and have to connect again.
         host, port = listening.getsockname()[:2]
         listening.close()
-        if self._only_owner and is_loopback(host) and not self._driver.member.auth.is_enabled:
-            self._driver.fail(ConfigError(CANNOT_CHECK_OWNER))
-            return
+        if self._only_owner and is_loopback(host):
+            if not self._driver.member.auth.is_enabled:
+                self._fail()
+                return
+            self._needs_auth = True
+            self._driver.on_auth_disabled.append(self._fail)
         server = grpc.aio.server(options=self._options)
         server.add_generic_rpc_handlers((_Table(self),))
         server.add_insecure_port(f"{host}:{port}")
         self._servers.append(server)
         self._starts.append(self._tasks.start(server.start(), "start of grpcio"))
+
+    def _fail(self) -> None:
+        self._driver.fail(ConfigError(CANNOT_CHECK_OWNER))
+
+    async def _check_auth(self, context: Any) -> None:
+        """Aborts a call that would be served between the end of authentication and that of the server."""
+        if self._needs_auth and not self._driver.member.auth.is_enabled:
+            await context.abort(grpc.StatusCode.UNAVAILABLE, StoppedError.message)
 
     async def stop(self) -> None:
         self._driver.gate.close()
@@ -110,6 +128,8 @@ class GrpcioTransport:
         method = self._methods.get(path.encode())
         if method is None:
             return None
+        if path == AUTH_DISABLE and self._needs_auth:
+            method = RpcMethod(UNARY, lambda call, _: call.fail(codes.FAILED_PRECONDITION, CANNOT_DISABLE_AUTH))
         if method.kind == UNARY:
             return grpc.unary_unary_rpc_method_handler(self._unary(method))
         if method.kind == BIDI:
@@ -129,6 +149,7 @@ class GrpcioTransport:
             if response is None:
                 await context.abort(_STATUS[call.status[0]], call.status[1])
             assert response is not None, "abort raises"
+            await self._check_auth(context)
             return b"".join(response)
 
         return behavior
@@ -178,6 +199,7 @@ class GrpcioTransport:
         """Writes responses until the call completes."""
         try:
             while (response := await call.responses.get()) is not None:
+                await self._check_auth(context)
                 message = b"".join(response)
                 await context.write(message)
                 if call.record_written(len(message)) and call.is_active:

@@ -26,6 +26,10 @@ from kvcluster.wire import BIDI, UNARY, codes
 _KINDS = {UNARY: "unary", BIDI: "bidi_stream"}
 _PROCESS_ALIASES = {"process_open_fds": "os_fd_used", "process_max_fds": "os_fd_limit"}
 """Metrics that etcd also exports under a second name."""
+_COUNTERS_WITHOUT_SUFFIX = re.compile(
+    rb"(?m)^(# TYPE (?:etcd_server_health_success|etcd_server_health_failures|etcd_network_snapshot_receive_success)) gauge$"
+)
+"""They are collected as gauges, because prometheus_client adds _total to the name of every counter."""
 _PEER_LABELS = ["Local", "Remote"]
 _REQUEST_TYPES = {
     "Compact": "Compaction",
@@ -56,7 +60,8 @@ class MemberMetrics:
 
     def expose(self) -> tuple[bytes, str]:
         """Returns the exposition and its content type. As in etcd, whole numbers have no ".0"."""
-        return re.sub(rb"(?m)\.0$", b"", generate_latest(self._registry)), CONTENT_TYPE_LATEST
+        text = _COUNTERS_WITHOUT_SUFFIX.sub(rb"\1 counter", generate_latest(self._registry))
+        return text.replace(b".0\n", b"\n"), CONTENT_TYPE_LATEST
 
     def collect(self) -> Iterable[Metric]:
         yield from self._collect_member()
@@ -154,7 +159,8 @@ class MemberMetrics:
                 member.hub.count(WatcherState.UNSYNCED),
             ),
             ("etcd_debugging_lease_total", "Leases.", len(member.lessor)),
-            # Gauges, because the names of counters would end with _total.
+            ("etcd_server_proposals_committed_total", "Committed entries.", member.commit_index),
+            ("etcd_server_proposals_applied_total", "Applied entries.", member.applied_index),
             ("etcd_server_health_success", "Successful health checks.", self._driver.health_successes),
             ("etcd_server_health_failures", "Failed health checks.", self._driver.health_failures),
         )
@@ -162,8 +168,7 @@ class MemberMetrics:
             yield GaugeMetricFamily(name, description, value=value)
         port, state = self._port, member.applier.state
         counters = (
-            ("etcd_server_proposals_committed", "Committed entries.", member.commit_index),
-            ("etcd_server_proposals_applied", "Applied entries.", member.applied_index),
+            ("etcd_debugging_mvcc_events", "Events sent to watchers.", member.hub.event_count),
             ("etcd_server_proposals_failed", "Proposals that timed out.", member.expired_count),
             ("etcd_server_leader_changes_seen", "Leaders seen.", self._driver.leader_changes),
             ("etcd_mvcc_range", "Reads, including those in transactions.", state.range_count),
@@ -211,7 +216,6 @@ class MemberMetrics:
             for id, count in counts.items():
                 counter.add_metric([f"{id:x}"], count)
             yield counter
-        # A gauge, because a counter would get the suffix _total, which etcd's name lacks.
         snapshots = GaugeMetricFamily("etcd_network_snapshot_receive_success", "Snapshots received.", labels=["From"])
         for id, count in peers.received_snapshots.items():
             snapshots.add_metric([f"{id:x}"], count)

@@ -17,7 +17,7 @@ from collections import deque
 from collections.abc import Iterable
 from typing import Any, Final
 
-from hpack import Decoder, Encoder
+from hpack import Decoder
 
 from kvcluster.support.encoding.varints import encode_varint, read_varint
 from kvcluster.wire.frames import DEFAULT_TABLE_SIZE
@@ -33,6 +33,8 @@ FIELD_OVERHEAD_BYTES: Final = 32
 Field = tuple[bytes, bytes]
 _STATIC_TABLE: Final[list[Any]] = [tuple(field) for field in Decoder().decode(bytes(range(0x81, 0xBE)), raw=True)]
 """The 61 fields of RFC 7541, appendix A. The block that is decoded here names each of them by its index."""
+_FIELD_INDEXES: Final = {field: index for index, field in enumerate(_STATIC_TABLE, 1)}
+_NAME_INDEXES: Final = {name: index for (name, _), index in reversed(_FIELD_INDEXES.items())}
 
 
 class BlockError(ValueError):
@@ -142,14 +144,26 @@ def _read_integer(block: bytes, at: int, prefix_mask: int) -> tuple[int, int]:
 
 
 def encode_block(headers: Iterable[tuple[bytes, bytes]]) -> bytes:
-    """Encodes a block that is valid on every connection. Such blocks can be joined."""
-    return bytes(Encoder().encode([(name, value, True) for name, value in headers], huffman=False))
+    """Encodes a block that is valid on every connection. Such blocks can be joined.
+
+    The encoder of hpack 4 would write each block to its debug log, with the client's token.
+    """
+    pieces: list[bytes] = []
+    for name, value in headers:
+        if (name, value) in _FIELD_INDEXES:
+            pieces.append(bytes((0x80 | _FIELD_INDEXES[name, value],)))
+        elif index := _NAME_INDEXES.get(name):
+            prefix = bytes((0x10 | index,)) if index < 15 else bytes((0x1F, index - 15))
+            pieces += (prefix, _encode_length(len(value)), value)
+        else:
+            pieces.append(encode_field(name, value))
+    return b"".join(pieces)
 
 
 def encode_field(name: bytes, value: bytes) -> bytes:
     """Encodes a field that differs in each response, as a literal that is never indexed (RFC 7541 §6.2.3).
 
-    The result can be appended to a block. `encode_block` would take longer than the rest of a small response.
+    The result can be appended to a block.
     """
     return b"".join((b"\x10", _encode_length(len(name)), name, _encode_length(len(value)), value))
 

@@ -116,8 +116,11 @@ def poll_until(is_done: Callable[[], bool], problem: str) -> None:
 
 
 def etcd_command(data_dir: Path, *flags: str) -> tuple[list[str], str]:
-    """Returns the command that runs a real etcd with one member on free ports, and its client URL."""
-    binary = find_binary("etcd")
+    """Returns the command that runs a real etcd with one member on free ports, and its client URL.
+
+    The environment variable ETCD can name another etcd than the one that the tests install.
+    """
+    binary = os.environ.get("ETCD") or find_binary("etcd")
     assert binary, "etcd is not installed; `make test` installs it"
     client, peer = (f"http://127.0.0.1:{port}" for port in free_ports(2))
     return [

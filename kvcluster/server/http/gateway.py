@@ -22,6 +22,7 @@ from typing import Any
 from aiohttp import WSMsgType, web
 from aiohttp.http import HttpProcessingError
 from google.protobuf.message import Message
+from multidict import CIMultiDict
 
 from kvcluster import pb
 from kvcluster.errors import StoppedError
@@ -34,6 +35,7 @@ from kvcluster.server.http.gateway_headers import (
     check_method,
     extract_metadata,
     extract_timeout,
+    extract_websocket_metadata,
 )
 from kvcluster.server.http.gateway_json import (
     MAX_STREAM_DOCUMENT_BYTES,
@@ -51,7 +53,7 @@ from kvcluster.server.http.plain_http import Response, error_response
 from kvcluster.server.queued_call import QueuedCall
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.timing import unpatched
-from kvcluster.wire import CallCounts, Methods, ServerStreamHandler
+from kvcluster.wire import CallCounts, Metadata, Methods, ServerStreamHandler
 from kvcluster.wire import codes as grpc_codes
 
 LARGE_BYTES = 64 * 1024
@@ -201,7 +203,7 @@ class Gateway:
         if is_upgrade and route.server_streams and isinstance(exchange, Http1Exchange):
             if not await self._driver.gate.wait():
                 return _error(grpc_codes.UNAVAILABLE, StoppedError.message)
-            with self._open_call(exchange) as call:
+            with self._open_call(exchange, extract_websocket_metadata(request)) as call:
                 await self._websocket(exchange, route, call)
             return None
         try:
@@ -212,7 +214,7 @@ class Gateway:
                 return _error(*DEADLINE_EXCEEDED)
             if not self._driver.gate.is_open:
                 timeout_s = await self._wait_for_start(timeout_s)
-            with self._open_call(exchange) as call:
+            with self._open_call(exchange, extract_metadata(request)) as call:
                 if route.server_streams:
                     await self._stream(exchange, route, call, headers, timeout_s)
                     return None
@@ -231,8 +233,8 @@ class Gateway:
         return None if deadline_s is None else deadline_s - self._driver.loop.time()
 
     @contextmanager
-    def _open_call(self, exchange: Exchange) -> Iterator[QueuedCall]:
-        exchange.call = QueuedCall(extract_metadata(exchange.request), exchange.peer, abort=exchange.abort)
+    def _open_call(self, exchange: Exchange, metadata: Metadata) -> Iterator[QueuedCall]:
+        exchange.call = QueuedCall(metadata, exchange.peer, abort=exchange.abort)
         try:
             yield exchange.call
         finally:
@@ -492,9 +494,13 @@ class Gateway:
         """Serves a stream over a websocket, for browsers: one document per message, in both directions."""
         # Without compression, an unfinished document takes no more memory than the meter has counted.
         socket = web.WebSocketResponse(max_msg_size=MAX_STREAM_DOCUMENT_BYTES, compress=False)
+        # aiohttp would log subprotocols that it does not know, and one of them may be a token. So it does not see them.
+        headers = CIMultiDict(exchange.incoming.headers)
+        if headers.popall("Sec-WebSocket-Protocol", [""])[0].startswith("Bearer"):
+            socket.headers["Sec-WebSocket-Protocol"] = "Bearer"
         await self._driver.wait_resumed()
         exchange.response = socket
-        await socket.prepare(exchange.incoming)
+        await socket.prepare(exchange.incoming.clone(headers=headers))
         handler: ServerStreamHandler = self._methods[route.path].handler(call)
         reading = self._start_feeding(self._feed_socket(socket, exchange, route, handler, call), call, handler)
         body = WebSocketBody(socket)

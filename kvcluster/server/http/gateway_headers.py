@@ -67,3 +67,20 @@ def extract_metadata(request: Request) -> Metadata:
         elif lowered == "authorization":
             metadata[lowered] = value
     return metadata
+
+
+def extract_websocket_metadata(request: Request) -> Metadata:
+    """Returns the metadata of a WebSocket's call. Its token is in the cookie "token", or else in the subprotocols.
+
+    A browser cannot set headers, and etcd passes none of them on, not even Authorization. Upstream: grpc-websocket-proxy.
+    """
+    metadata: dict[str, str | bytes] = {"grpcgateway-accept": "*/*"}
+    if protocols := request.headers.get("sec-websocket-protocol"):
+        _, bearer, token = protocols.partition("Bearer,")
+        metadata["authorization"] = f"Bearer {token.strip(' ')}" if bearer else ""
+    for cookie in request.headers.get("cookie", "").split(";"):
+        name, _, value = cookie.strip().partition("=")
+        if name == "token":
+            metadata["authorization"] = "Bearer " + value.strip('"')
+            break
+    return metadata

@@ -2,6 +2,7 @@
 
 tasks            the owners of tasks, which get their errors
 lifecycle        the start and the stop of a cluster or a server, which no cancellation ends halfway
+turn_budget      limits the work that all clients of a server cause in one turn of the event loop
 event_loop       chooses the event loop of the processes that we own
 first_use        a property that threads create only once
 loop_thread      an event loop in a thread

@@ -1,5 +1,6 @@
 """Certificates, TLS and mTLS. Each module can be used on its own.
 
+http_logs    keeps the tokens of malformed requests out of aiohttp's log
 local_hosts  the host names that no website can have
 pki          creates CAs, and issues and signs certificates
 tls          the store's TLS and mTLS settings, from etcd's flags

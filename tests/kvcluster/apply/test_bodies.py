@@ -131,7 +131,12 @@ def model_range(states: list[dict[bytes, KeyValue]], compacted: int, request: pb
     response.more = 0 < request.limit < len(found)
     if request.limit > 0:
         found = found[: request.limit]
-    response.kvs.extend(to_message(kv.without_value() if request.keys_only else kv) for kv in found)
+    response.kvs.extend(
+        to_message(
+            kv.without_value(with_lease=request.sort_target == pb.RangeRequest.VALUE) if request.keys_only else kv
+        )
+        for kv in found
+    )
     return response
 
 

@@ -177,11 +177,10 @@ def test_a_rejected_txn_changes_nothing(filled: Any, operation: pb.RequestOp, er
     assert (filled.store.hash(), filled.lessor.snapshot(), len(filled.deliveries)) == before
 
 
-def test_errors_of_puts_are_reported_before_those_of_ranges(filled: Any) -> None:
-    """etcd's checkRequests visits the operations twice: first for puts, then for ranges."""
-    assert isinstance(
-        txn(filled, success=[op_range(b"a", revision=9), op_put(b"x", lease=99)]).error, LeaseNotFoundError
-    )
+def test_the_error_of_the_earlier_operation_is_reported(filled: Any) -> None:
+    future, without_lease = op_range(b"a", revision=9), op_put(b"x", lease=99)
+    assert isinstance(txn(filled, success=[future, without_lease]).error, FutureRevisionError)
+    assert isinstance(txn(filled, success=[without_lease, future]).error, LeaseNotFoundError)
 
 
 def test_only_the_branch_that_runs_is_checked(filled: Any) -> None:

@@ -1,8 +1,8 @@
-"""Sends generated requests to the JSON gateways of etcd 3.6 and of ours, and compares the status and the stored state.
+"""Sends generated requests to the JSON gateways of etcd 3.7 and of ours, and compares the status and the stored state.
 
     ETCD=/path/to/etcd python -m tests.kvcluster.differential.gateway [--requests 5000] [--seed 1] [--record]
 
-Each request is sent over HTTP/1.1, and over HTTP/2 with TLS. The gateway of etcd 3.5 has another parser. So without an etcd 3.6,
+Each request is sent over HTTP/1.1, and over HTTP/2 with TLS. The gateway of etcd 3.5 has another parser. So without an etcd 3.7,
 and in the tests, the reference is gateway.json, which `--record` writes.
 """
 
@@ -243,15 +243,15 @@ def main() -> int:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--record", action="store_true", help=f"write {RECORDED.name}")
     arguments = parser.parse_args()
-    if etcd_name().startswith("etcd 3.6."):
+    if etcd_name().startswith("etcd 3.7."):
         requests = list(islice(generate(arguments.seed), arguments.requests))
         reference = asyncio.run(play_both("etcd", requests))
         if arguments.record:
             write_recording(arguments.seed, requests, reference)
     elif arguments.record:
-        parser.error("--record needs an etcd 3.6 in ETCD")
+        parser.error("--record needs an etcd 3.7 in ETCD")
     else:
-        print(f"Found {etcd_name()}, so {RECORDED.name} and its seed are used. Set ETCD to run an etcd 3.6.")
+        print(f"Found {etcd_name()}, so {RECORDED.name} and its seed are used. Set ETCD to run an etcd 3.7.")
         requests, reference = read_recording(arguments.requests)
     failures = 0
     for protocol, outcomes in asyncio.run(play_both("native", requests)).items():

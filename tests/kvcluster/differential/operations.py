@@ -2,12 +2,15 @@
 
 Not generated, with the reason:
 
-    unknown sort orders and targets           etcd 3.5.1 accepts the orders and crashes on the targets; later versions reject both
     sorts by other fields than the key,       etcd returns keys with equal fields in any order
       with a limit or in transactions
-    nested transactions during NOSPACE        3.5.1 overlooks the puts in them; later versions do not
     compaction after a watch from the past    it depends on milliseconds whether the watch has caught up
-    watches from negative revisions           3.5.1 accepts them; later versions reject them
+
+Generated only for etcd 3.7:
+
+    unknown sort orders and targets           etcd 3.5.1 accepts the orders and crashes on the targets
+    nested transactions during NOSPACE        3.5.1 overlooks the puts in them
+    watches from negative revisions           3.5.1 accepts them
 
 Each sequence has its own prefix of keys and its own leases, and its revisions are relative to the one that the store has at its
 beginning. So several sequences can run on the same servers, and each can be repeated.
@@ -21,6 +24,8 @@ from typing import Any, NamedTuple
 KEYS = (b"a", b"b", b"b\0", b"ba", b"c", b"\xff", b"long/er/key", b"z")
 LEASES = (1, 2, 3)
 STREAMS = (0, 1)
+NEWEST = (3, 7)
+"""The version of etcd that our server follows."""
 
 
 class Operation(NamedTuple):
@@ -53,9 +58,10 @@ END = Key(b"\xff\xff")
 
 
 class Generator:
-    """Generates the operations of a seed."""
+    """Generates the operations of a seed, for a version of etcd."""
 
-    def __init__(self, seed: int) -> None:
+    def __init__(self, seed: int, version: tuple[int, ...]) -> None:
+        self.is_newest = version >= NEWEST
         self.random = random.Random(seed)
         self.has_alarms = seed % 5 == 0
         self.has_past_watches = False
@@ -95,6 +101,8 @@ class Generator:
             fields["limit"] = pick((0, 1, 2, 5, -1))
         elif not is_nested and self._flip():
             fields["sort_target"] = pick((1, 2, 3, 4))
+        if self.is_newest and not is_nested and self._flip(0.02):
+            fields[pick(("sort_order", "sort_target"))] = 9
         for name in ("keys_only", "count_only", "serializable"):
             if self._flip(0.1):
                 fields[name] = True
@@ -122,7 +130,7 @@ class Generator:
         return Operation("DeleteRange", {"key": self._key(), "range_end": self._end(), "prev_kv": self._flip()})
 
     def _txn(self) -> Operation:
-        return Operation("Txn", self._txn_fields(0 if self.has_alarms else 3))
+        return Operation("Txn", self._txn_fields(0 if self.has_alarms and not self.is_newest else 3))
 
     def _txn_fields(self, depth: int) -> dict[str, Any]:
         count = self.random.choices((0, 1, 2, 3, 130), (3, 10, 4, 2, 0.05))[0]
@@ -189,6 +197,8 @@ class Generator:
         if self._flip(0.4):
             self.has_past_watches = True
             fields["start_revision"] = Revision(self.random.randint(-2, self.changes + 4))
+        if self.is_newest and self._flip(0.03):
+            fields["start_revision"] = -1
         fields["watch_id"] = self.random.choices((0, self.random.randint(1, 20)), (5, 1))[0]
         if self._flip():
             fields["filters"] = self.random.choice(([0], [1], [0, 1]))

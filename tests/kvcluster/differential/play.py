@@ -9,6 +9,11 @@ Differences that are allowed, and how the results hide them:
     order of leases, and of their keys         sorted, because etcd takes it from a map
     events before a watch is cancelled         a slow watcher may not have received the last of them (run.py)
     number of events per watch response        all events of a watch are joined
+
+And for an etcd before 3.7:
+
+    the leases of a range with keys_only       left out, because it returns them
+    which fault of a transaction is reported   all count as one, because it checks them in another order
 """
 
 from __future__ import annotations
@@ -18,7 +23,7 @@ from typing import Any
 
 from kvcluster import pb
 from tests.helpers.waiting import WAIT_S
-from tests.kvcluster.differential.operations import STREAMS, Key, Operation, Revision
+from tests.kvcluster.differential.operations import NEWEST, STREAMS, Key, Operation, Revision
 from tests.kvcluster.differential.sides import Connection
 
 _SERVICES = {
@@ -29,13 +34,31 @@ _SERVICES = {
 _REQUESTS: dict[str, Any] = {"Compact": pb.CompactionRequest}
 _RESPONSES: dict[str, Any] = {"Compact": pb.CompactionResponse}
 _REVISIONS = ("revision", "create_revision", "mod_revision", "compact_revision")
+_TXN_FAULTS = ("lease not found", "key not found", "is a future revision", "has been compacted")
 _MARK = b"\xfe mark"
 
 
-class Player:
-    """Runs one sequence on one server. seed: determines the prefix of the keys, and the ids of the leases."""
+def clear_leases(request: Any, response: Any) -> None:
+    """Removes the leases from the results of ranges with keys_only."""
+    if isinstance(request, pb.RangeRequest) and request.keys_only:
+        for kv in response.kvs:
+            kv.lease = 0
+    elif isinstance(request, pb.TxnRequest):
+        for op, result in zip(
+            request.success if response.succeeded else request.failure, response.responses, strict=True
+        ):
+            if (name := op.WhichOneof("request")) is not None:
+                clear_leases(getattr(op, name), getattr(result, name.replace("request", "response")))
 
-    def __init__(self, connection: Connection, seed: int) -> None:
+
+class Player:
+    """Runs one sequence on one server. seed: determines the prefix of the keys, and the ids of the leases.
+
+    `version` is that of the etcd in the comparison.
+    """
+
+    def __init__(self, connection: Connection, seed: int, version: tuple[int, ...]) -> None:
+        self._is_old = version < NEWEST
         self._connection = connection
         self._prefix = b"s%x/" % seed
         self._lease_base = (seed % (1 << 40)) * 100
@@ -78,10 +101,15 @@ class Player:
         request = self._build(_REQUESTS.get(kind) or getattr(pb, f"{kind}Request"), fields)
         outcome = await self._connection.call(f"/etcdserverpb.{_SERVICES[kind]}/{kind}", request.SerializeToString())
         if not outcome.ok:
+            if self._is_old and kind == "Txn" and outcome.details.endswith(_TXN_FAULTS):
+                return "an operation has a fault"
             return outcome.code, outcome.details
+        response = (_RESPONSES.get(kind) or getattr(pb, f"{kind}Response")).FromString(outcome.payload)
+        if self._is_old:
+            clear_leases(request, response)
         if fields.get("sort_target"):
-            return self._sorted(pb.RangeResponse.FromString(outcome.payload), fields["sort_target"])
-        return self._comparable((_RESPONSES.get(kind) or getattr(pb, f"{kind}Response")).FromString(outcome.payload))
+            return self._sorted(response, fields["sort_target"])
+        return self._comparable(response)
 
     def _sorted(self, response: Any, target: int) -> Any:
         """Returns the fields that the keys are sorted by, in order, and the keys in their own order.

@@ -1,6 +1,6 @@
 """Differential testing against a real etcd: runs random operations, and reports the shortest sequence that differs.
 
-python -m tests.kvcluster.differential.run --operations 200000 [--seed N] [--transport grpcio]
+[ETCD=/path/to/etcd] python -m tests.kvcluster.differential.run --operations 200000 [--seed N] [--transport grpcio]
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from typing import Any
 
 from tests.kvcluster.differential.operations import Generator, Operation
 from tests.kvcluster.differential.play import Player
-from tests.kvcluster.differential.sides import Connection, connect, serving
+from tests.kvcluster.differential.sides import Connection, connect, read_version, serving
 
 LENGTH = 250
 """Operations of one sequence."""
@@ -39,12 +39,13 @@ class Comparison:
     def __init__(self, etcd: Connection, ours: Connection) -> None:
         self._connections = (etcd, ours)
         self._salt = 0
+        self._version: tuple[int, ...] = ()
         self.operations = 0
 
     async def compare(self, seed: int, sequence: list[Operation]) -> str | None:
         """Runs a sequence and returns the first difference, or None. It can run several times, each time with a new prefix."""
         self._salt += 1
-        players = [Player(connection, seed * 1000 + self._salt) for connection in self._connections]
+        players = [Player(connection, seed * 1000 + self._salt, self._version) for connection in self._connections]
         try:
             await asyncio.gather(*(player.begin() for player in players))
             for number, operation in enumerate(sequence):
@@ -74,7 +75,8 @@ class Comparison:
 
     async def check(self, seed: int, length: int = LENGTH) -> None:
         """Runs the sequence of a seed. Raises Difference with the shortest sequence found."""
-        sequence = Generator(seed).sequence(length)
+        self._version = await read_version(self._connections[0])
+        sequence = Generator(seed, self._version).sequence(length)
         difference = await self.compare(seed, sequence)
         if difference is None:
             return

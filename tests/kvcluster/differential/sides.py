@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Mapping
 from pathlib import Path
 from typing import Any
 
+from kvcluster import pb
 from kvcluster.wire import ClientConnection, Outcome
 from tests.helpers.processes import etcd_command
 from tests.helpers.waiting import WAIT_S
@@ -78,6 +79,11 @@ async def connect(port: int) -> Connection:
                     return connection
                 connection.close()
             await asyncio.sleep(0.05)
+
+
+async def read_version(connection: Connection) -> tuple[int, ...]:
+    outcome = await connection.call("/etcdserverpb.Maintenance/Status", b"")
+    return tuple(map(int, pb.StatusResponse.FromString(outcome.payload).version.partition("-")[0].split(".")))
 
 
 @contextlib.asynccontextmanager

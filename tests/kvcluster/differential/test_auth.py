@@ -1,4 +1,4 @@
-"""Random calls with authentication on a real etcd 3.5.1 and on our server: the same responses, error codes and messages.
+"""Random calls with authentication on a real etcd and on our server: the same responses, error codes and messages.
 
 Not generated, because 3.5.1 allows them and later versions do not: nested transactions; transactions that put with a lease or
 prev_kv; permissions for empty or inverted ranges; calls without a token that are not about keys.
@@ -18,7 +18,8 @@ import pytest
 
 from kvcluster import pb
 from tests.helpers.processes import find_binary
-from tests.kvcluster.differential.sides import Connection, connect, serving
+from tests.kvcluster.differential.operations import NEWEST
+from tests.kvcluster.differential.sides import Connection, connect, read_version, serving
 
 pytestmark = pytest.mark.skipif(find_binary("etcd") is None, reason="etcd is not installed")
 
@@ -113,7 +114,11 @@ def steps(seed: int, operations: int) -> Iterator[Step]:
 @pytest.mark.parametrize(("seed", "operations"), [(1, 750), pytest.param(2, 5000, marks=pytest.mark.slow)])
 async def test_responses_with_authentication_equal_those_of_etcd(tmp_path: Path, seed: int, operations: int):
     async with serving("etcd", tmp_path) as etcd, serving("native", tmp_path) as ours:
-        sides = [Side(connection) for connection in await asyncio.gather(connect(etcd), connect(ours))]
+        connections = await asyncio.gather(connect(etcd), connect(ours))
+        sides = [Side(connection) for connection in connections]
+        is_old = await read_version(connections[0]) < NEWEST
         for number, (name, request, who) in enumerate(steps(seed, operations)):
+            if name == "AuthStatus" and is_old and who != "root":
+                continue  # before 3.7, it needs an administrator
             theirs, own = await asyncio.gather(*(side.call(name, request, who) for side in sides))
             assert theirs == own, f"seed {seed}, step {number}: {name} {request} as {who}"

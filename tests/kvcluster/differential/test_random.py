@@ -1,4 +1,4 @@
-"""Random operations, including watches, on a real etcd 3.5.1 and on our server: the same responses, errors and events.
+"""Random operations, including watches, on a real etcd and on our server: the same responses, errors and events.
 
 A failure prints the shortest sequence that differs. Longer runs: `make slow`, and `make differential OPERATIONS=200000`.
 """

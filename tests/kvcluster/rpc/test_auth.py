@@ -124,7 +124,6 @@ FORBIDDEN_FOR_ALICE: list[tuple[str, Any]] = [
     ("Maintenance/HashKV", pb.HashKVRequest()),
     ("Maintenance/MoveLeader", pb.MoveLeaderRequest(targetID=2)),
     ("Maintenance/Downgrade", pb.DowngradeRequest(version="3.4")),
-    ("Auth/AuthStatus", pb.AuthStatusRequest()),
     ("Auth/AuthDisable", pb.AuthDisableRequest()),
     ("Auth/UserAdd", pb.AuthUserAddRequest(name="eve", password="e")),
     ("Auth/UserDelete", pb.AuthUserDeleteRequest(name="root")),
@@ -149,6 +148,11 @@ def test_permitted_call_needs_a_valid_token(bench: Bench, name: str, request_: A
 def test_forbidden_call_is_denied(bench: Bench, name: str, request_: Any) -> None:
     assert call(bench, name, request_, log_in(bench, "alice", "a")) == NOT_ALLOWED
     assert call(bench, name, request_) == EMPTY
+
+
+def test_the_status_needs_no_login_but_rejects_an_invalid_token(bench: Bench) -> None:
+    assert call(bench, "Auth/AuthStatus", pb.AuthStatusRequest()).enabled
+    assert call(bench, "Auth/AuthStatus", pb.AuthStatusRequest(), "abcdefghijklmnop.1") == BAD_TOKEN
 
 
 def test_lease_with_a_forbidden_key_cannot_be_revoked_renewed_or_used(bench: Bench) -> None:

@@ -83,22 +83,22 @@ def test_downgrade_is_enabled_and_cancelled(bench: Bench) -> None:
         status = bench.call("Maintenance/Status", pb.StatusRequest())
         return status.downgradeInfo.enabled, status.downgradeInfo.targetVersion
 
-    assert downgrade(bench, VALIDATE, "3.5").version == "3.6"
+    assert downgrade(bench, VALIDATE, "3.6").version == "3.7"
     assert info() == (False, "")
-    assert downgrade(bench, ENABLE, "3.5").version == "3.6"
-    assert info() == (True, "3.5.0")
-    assert downgrade(bench, ENABLE, "3.5.2") == (PRECONDITION, "etcdserver: cluster has a downgrade job in progress")
-    assert downgrade(bench, CANCEL).version == "3.6"
+    assert downgrade(bench, ENABLE, "3.6").version == "3.7"
+    assert info() == (True, "3.6.0")
+    assert downgrade(bench, ENABLE, "3.6.2") == (PRECONDITION, "etcdserver: cluster has a downgrade job in progress")
+    assert downgrade(bench, CANCEL).version == "3.7"
     assert info() == (False, "")
-    assert downgrade(bench, CANCEL).version == "3.6"
+    assert downgrade(bench, CANCEL).version == "3.7"
 
 
 @pytest.mark.parametrize("action", [VALIDATE, ENABLE])
 @pytest.mark.parametrize(
     ("version", "text"),
     [
-        ("3.6", "invalid downgrade target version"),
-        ("3.4", "invalid downgrade target version"),
+        ("3.7", "invalid downgrade target version"),
+        ("3.5", "invalid downgrade target version"),
         ("2.5", "invalid downgrade target version"),
         ("", "wrong downgrade target version format"),
         ("x", "wrong downgrade target version format"),
@@ -111,4 +111,4 @@ def test_downgrade_is_limited_to_one_minor_version(bench: Bench, action: int, ve
 
 
 def test_unknown_downgrade_action_is_an_error(bench: Bench) -> None:
-    assert downgrade(bench, 7, "3.5") == (UNKNOWN, "etcdserver: unknown method")
+    assert downgrade(bench, 7, "3.6") == (UNKNOWN, "etcdserver: unknown method")

@@ -1,6 +1,6 @@
 """Requests to the JSON gateway, and the recorder of etcd's responses.
 
-The gateway of etcd 3.6 differs from that of 3.5.1, which the tests can run. To record again, start an empty etcd 3.6:
+The gateway of etcd 3.7 differs from that of 3.5.1, which the tests can run. To record again, start an empty etcd 3.7:
 
     python -m tests.kvcluster.server.gateway_cases http://127.0.0.1:2379
 
@@ -17,7 +17,7 @@ from typing import Any
 
 import aiohttp
 
-RECORDING = Path(__file__).parent / "testdata" / "gateway-etcd-3.6.6.jsonl"
+RECORDING = Path(__file__).parent / "testdata" / "gateway-etcd-3.7.5.jsonl"
 
 
 def post_request(path: str, body: Any = None, token: str = "") -> tuple[str, ...]:

@@ -1,4 +1,4 @@
-"""The JSON gateway: its responses are those that gateway_cases.py has recorded from etcd 3.6.6."""
+"""The JSON gateway: its responses are those that gateway_cases.py has recorded from etcd 3.7.5."""
 
 from __future__ import annotations
 

@@ -7,7 +7,7 @@ import random
 from typing import Any
 
 import pytest
-from google.protobuf.json_format import MessageToDict, ParseDict
+from google.protobuf.json_format import MessageToDict
 
 from kvcluster import pb
 from kvcluster.server.http import gateway_json
@@ -65,7 +65,8 @@ def damage(generator: random.Random, document: dict[str, Any], descriptor: Any) 
 def test_responses_are_written_as_by_protobuf(response_class: Any, seed: int):
     generator = random.Random(seed)
     for _ in range(20):
-        message = ParseDict(draw_document(generator, response_class.DESCRIPTOR), response_class())
+        document = draw_document(generator, response_class.DESCRIPTOR)
+        message = response_class.FromString(gateway_json.parse_request(response_class, document))
         expected = json.dumps(MessageToDict(message, preserving_proto_field_name=True), separators=(",", ":")).encode()
         assert write_message(message) == expected
         assert b"".join(encode_pieces(message.DESCRIPTOR, [message.SerializeToString()])) == expected

@@ -7,7 +7,9 @@ from contextlib import closing
 
 import pytest
 
+from kvcluster import pb
 from kvcluster.server import MemberServer
+from kvcluster.server.http.gateway_json import parse_request
 from kvcluster.support.configuration.tls_files import TlsFiles
 from tests.helpers.ports import free_ports
 from tests.helpers.waiting import WAIT_S
@@ -64,3 +66,10 @@ async def test_client_that_is_not_asked_for_its_body_must_reconnect(server: Memb
         writer.write(WAITING_HEAD % b"nothing")
         head = await reader.readuntil(b"\r\n\r\n")
         assert head.startswith(b"HTTP/1.1 404") and b"Connection: close" in head
+
+
+@pytest.mark.filterwarnings("error")
+@pytest.mark.parametrize("key", ["+/+/", "-_-_"])
+def test_both_alphabets_of_base64_are_read_without_a_warning(key: str):
+    """The unknown field sends the request down the general path."""
+    assert pb.PutRequest.FromString(parse_request(pb.PutRequest, {"key": key, "unknown": 1})).key == b"\xfb\xff\xbf"

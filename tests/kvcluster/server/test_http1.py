@@ -120,7 +120,7 @@ async def test_metrics_include_those_that_dashboards_plot(
         "etcd_debugging_mvcc_keys_total 0",
         'etcd_server_range_duration_seconds_count{success="true"} 3',
         'etcd_server_range_duration_seconds_bucket{le="52.4288",success="true"} 3',
-        'etcd_cluster_version{cluster_version="3.6"} 1',
+        'etcd_cluster_version{cluster_version="3.7"} 1',
         "etcd_server_health_success 1",
         "etcd_server_health_failures 0",
         "etcd_server_proposals_failed_total 0",

@@ -2,16 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
 from apiserver.nodes.stand_ins import StandIn, StandIns
-from apiserver.testing.processes.output_pipe import catch_up
+from apiserver.testing.processes.output_pipe import catch_up, listeners
 from kvcluster.support.timing import unpatched
 
 POLL_S = 0.05
-"""How long a client that follows a log may wait for a line."""
+"""How long a client that follows a log may wait for a line. A silent process costs nothing."""
 ORDERED_POLL_S = 0.005
 """The interval while several files are followed. Within one interval, the file that was written last comes last."""
 MAX_READ_BYTES = 16 * 1024 * 1024
@@ -29,11 +31,16 @@ class OutputFiles:
 
     def __init__(self) -> None:
         self._cursors: dict[Path, _Cursor] = {}
+        self._has_grown = asyncio.Event()
+        self._loop: asyncio.AbstractEventLoop | None = None  # while `follow` runs
+        self._listener = self._wake  # `listeners` does not keep it alive
 
     def add(self, path: Path, on_output: Callable[[bytes], object]) -> None:
         """Creates an empty file, and follows it until `remove`."""
         path.touch()
         self._cursors[path] = _Cursor(on_output)
+        listeners[path] = self._listener
+        self._wake()
 
     def remove(self, path: Path) -> None:
         """Passes the rest of a file on, and deletes it. This method is idempotent."""
@@ -42,6 +49,7 @@ class OutputFiles:
             while self._cursors[path].position < path.stat().st_size:
                 self.collect()
             del self._cursors[path]
+            listeners.pop(path, None)
             path.unlink()
 
     def collect(self) -> None:
@@ -57,12 +65,26 @@ class OutputFiles:
                     data = file.read(min(statuses[path].st_size - cursor.position, MAX_READ_BYTES))
                 cursor.position += len(data)
                 cursor.on_output(data)
+                if cursor.position < statuses[path].st_size:
+                    self._wake()
 
     async def follow(self) -> None:
         """Collects the output until it is cancelled."""
-        while True:
-            await unpatched.sleep(ORDERED_POLL_S if len(self._cursors) > 1 else POLL_S)
-            self.collect()
+        self._loop = asyncio.get_running_loop()
+        try:
+            while True:
+                await unpatched.sleep(ORDERED_POLL_S if len(self._cursors) > 1 else POLL_S)
+                self._has_grown.clear()
+                self.collect()
+                await self._has_grown.wait()
+        finally:
+            self._loop = None
+
+    def _wake(self) -> None:
+        """Any thread may call it."""
+        if (loop := self._loop) is not None and not self._has_grown.is_set():
+            with suppress(RuntimeError):  # the loop has just been closed
+                loop.call_soon_threadsafe(self._has_grown.set)
 
 
 def send_to_node(stand_ins: StandIns, namespace: str, pod: str, stand_in: StandIn, data: bytes) -> None:

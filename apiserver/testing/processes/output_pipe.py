@@ -9,7 +9,9 @@ from __future__ import annotations
 import os
 import selectors
 import threading
+from collections.abc import Callable
 from pathlib import Path
+from weakref import WeakValueDictionary
 
 READ_BYTES = 1024 * 1024
 """The largest capacity that a process can give a pipe by default, so one read takes all that was written before it."""
@@ -17,6 +19,8 @@ END_S = 1.0
 """How long `close` waits for the last writer. Only outside Linux can a descendant outlive its guard, and keep the pipe."""
 
 _open: dict[Path, OutputPipe] = {}
+listeners: WeakValueDictionary[Path, Callable[[], object]] = WeakValueDictionary()
+"""Each is called, in any thread, when its file has grown. Its owner must keep a reference to it."""
 
 
 class OutputPipe:
@@ -45,6 +49,8 @@ class OutputPipe:
                 return True
             self._file.write(data)
             self._file.flush()
+            if data and (listener := listeners.get(self._path)) is not None:
+                listener()
             return bool(data)
 
     def _follow(self) -> None:

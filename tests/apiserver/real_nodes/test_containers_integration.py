@@ -36,6 +36,7 @@ kind: Service
 metadata: {name: web}
 spec:
   selector: {app: web}
+  type: LoadBalancer
   ports: [{port: 8080, targetPort: 80}]
 ---
 apiVersion: v1
@@ -65,6 +66,12 @@ def test_a_deployment_runs_containers_from_an_image(tmp_path, monkeypatch):
         read = ["exec", pods[0]["metadata"]["name"], "--", "busybox", "wget", "-qO-", "http://web.default:8080/page"]
         ran = subprocess.run([*kubectl, *read], capture_output=True, text=True, timeout=WAIT_S)
         assert ran.stdout == "hello", ran.stderr
+
+        # A pod reaches the load balancer, although that has a loopback address.
+        web = kube.wait("service/web", lambda found: found["status"]["loadBalancer"].get("ingress"), timeout_s=WAIT_S)
+        url = f"http://{web['status']['loadBalancer']['ingress'][0]['ip']}:8080/page"
+        retry = f"until busybox wget -qO- {url}; do busybox sleep 0.1; done"
+        assert kube.exec(pods[0]["metadata"]["name"], ["sh", "-c", retry], timeout_s=WAIT_S).stdout == "hello"
 
         # With internalTrafficPolicy: Local, the pod reaches only itself, because it is the only endpoint on its node.
         name = pods[0]["metadata"]["name"]

@@ -16,6 +16,8 @@ from apiserver.features import KubernetesVersion
 from apiserver.manifest_check.check import check_manifests
 from apiserver.manifest_check.files import Finding, read_manifests
 from apiserver.manifest_check.formats import FORMATS, find_verdict, to_markdown
+from apiserver.manifest_check.needs import DEFAULT_SCHEDULER, list_schedulers
+from apiserver.scheduler import ProfileConfig, SchedulerConfig
 from apiserver.testing.local_backend import LocalBackend
 from kvcluster.cli.running import UsageError, run_command
 from kvcluster.support.terminal import echo, log_to_terminal
@@ -51,6 +53,8 @@ def run_try(
     clock = VirtualClock("manual")
 
     async def command() -> int:
+        # Ours stands in for every other scheduler, so that the other checks of its pods run.
+        schedulers = {DEFAULT_SCHEDULER, *list_schedulers([manifest.object for manifest in inputs.manifests])}
         async with LocalBackend(
             nodes=nodes,
             version=version,
@@ -60,6 +64,7 @@ def run_try(
             server=SERVER,
             tune_gc=True,
             controllers=CONTROLLERS,
+            scheduler=SchedulerConfig(profiles=tuple(ProfileConfig(name=name) for name in sorted(schedulers))),
         ) as cluster:
             routes = dict(service.partition("=")[::2] for service in services)
             for name, url in routes.items():

@@ -3,6 +3,7 @@
 files       reads the manifests, with their lines
 helm_hooks  the order in which Helm creates the objects of a chart
 check       applies the manifests and diagnoses them (apiserver/diagnosis)
+needs       what workloads need beyond the check's own nodes
 deleted     finds the objects that the cluster has deleted meanwhile
 formats     formats the findings as text, JSON, JUnit XML or Markdown
 """

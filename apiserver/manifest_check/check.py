@@ -38,7 +38,8 @@ from apiserver.manifest_check import helm_hooks
 from apiserver.manifest_check.deleted import find_deleted
 from apiserver.manifest_check.dumps import excuse_omissions, restore_manifests
 from apiserver.manifest_check.files import Finding, Manifest
-from apiserver.manifest_check.pod_limit import enforce_pod_limit
+from apiserver.manifest_check.needs import Needs
+from apiserver.manifest_check.pod_limit import check_own_numbers, enforce_pod_limit
 from apiserver.manifest_check.rights import Rights
 from apiserver.objects import api
 from apiserver.objects.meta import find_field, is_condition_true, walk_strings
@@ -111,6 +112,15 @@ class Target(Protocol):
 
     def client(self) -> Client: ...
 
+    async def add_node(
+        self,
+        name: str,
+        *,
+        labels: Mapping[str, str] | None,
+        capacity: Mapping[str, str] | None,
+        taints: Sequence[Mapping[str, str]] | None,
+    ) -> object: ...
+
     def commands_as(self, manager: str, on_warning: Callable[[str], None]) -> Commands: ...
 
 
@@ -122,37 +132,47 @@ async def check_manifests(
     `routed` are the Services ("NAMESPACE/NAME") that the API server reaches at a given URL. They need not exist.
     Raises ManifestError if the manifests create too many pods.
     """
-    limit = enforce_pod_limit(cluster.client(), len(await cluster.objects.list("nodes")))
+    nodes = len(await cluster.objects.list("nodes"))
+    check_own_numbers([manifest.object for manifest in manifests], nodes)
+    limit = enforce_pod_limit(cluster.client(), nodes)
     return await race(_check(cluster, manifests, routed), limit, expected=(ManifestError, StatusError))
 
 
 async def _check(cluster: Target, manifests: Sequence[Manifest], routed: Collection[str]) -> list[Finding]:
     manifests, rights = restore_manifests(manifests), Rights()
-    hooks = _Hooks(cluster, manifests, routed, rights)
+    needs = Needs(cluster.client(), cluster.add_node)
+    hooks = _Hooks(cluster, manifests, routed, rights, needs)
     applied, findings = await _install(cluster, manifests, hooks)
     findings += _find_replaced(applied)
     findings += helm_hooks.check_templates(manifests)
     manifests_of = {obj["metadata"]["uid"]: manifest for manifest, obj in applied}
     await _provide_addresses(cluster)
     # As in production, the other workloads get their share of a quota before the CronJobs.
-    await _run(cluster, WAIT_S / 2)
+    await _run(cluster, needs, WAIT_S / 2)
     jobs = await _start_jobs(cluster, manifests_of)
-    await _run(cluster, WAIT_S / 2)  # even if all objects are ready: a container may crash later
+    await _run(cluster, needs, WAIT_S / 2)  # even if all objects are ready: a container may crash later
     diagnosis = await diagnose(
         cluster.client(), uids={*manifests_of, *(job["metadata"]["uid"] for job in jobs.started.values())}
     )
     findings += await _find_unexamined(cluster, manifests_of, diagnosis.unlisted)
     problems = defaultdict(list)
     for problem in diagnosis.problems:
-        if not _is_created_later(problem, manifests) and not _is_routed(problem, routed):
+        if (
+            not _is_created_later(problem, manifests)
+            and not _is_routed(problem, routed)
+            and not needs.explains(problem)
+        ):
             problems[problem.object["metadata"]["uid"]].append(problem)
     for uid, job in jobs.started.items():
         problems[uid] = _add_failure(problems[uid], _find_job_failure(problems[job["metadata"]["uid"]]))
     for uid, rejection in jobs.rejected.items():
         problems[uid] = _add_failure(problems[uid], rejection)
     if jobs.started:
-        await _repeat_alone(cluster, problems)
+        await _repeat_alone(cluster, needs, problems)
     await rights.collect(cluster.client())
+    for uid, manifest in manifests_of.items():
+        if need := needs.describe(uid):
+            findings.append(Finding("warning", manifest, need, is_mistake=False))
     findings += [
         _to_finding(manifest, problem, manifests, rights)
         for uid, manifest in manifests_of.items()
@@ -186,8 +206,11 @@ class _Hooks:
         findings: Those of the phases that have run.
     """
 
-    def __init__(self, cluster: Target, manifests: Sequence[Manifest], routed: Collection[str], rights: Rights) -> None:
+    def __init__(
+        self, cluster: Target, manifests: Sequence[Manifest], routed: Collection[str], rights: Rights, needs: Needs
+    ) -> None:
         self._rights = rights
+        self._needs = needs
         self.findings: list[Finding] = []
         self._cluster = cluster
         self._manifests = manifests
@@ -249,7 +272,7 @@ class _Hooks:
     async def _wait(self, obj: Object) -> bool:
         """Waits for at most WAIT_S until a Job or a pod has finished. Returns whether it has succeeded."""
         for _ in range(int(WAIT_S / STEP_S)):
-            await _run(self._cluster, STEP_S)
+            await _run(self._cluster, self._needs, STEP_S)
             for current in await self._cluster.objects.list(f"{obj['kind'].lower()}s"):
                 if current["metadata"]["uid"] != obj["metadata"]["uid"]:
                     continue
@@ -269,6 +292,8 @@ class _Hooks:
             services = {each["metadata"]["uid"]: by_name.get(name_of(each, "Service")) for each in stored}
         diagnosis = await diagnose(self._cluster.client(), uids={uid, *services})
         self._add(await _find_unexamined(self._cluster, {uid: hook}, diagnosis.unlisted))
+        if need := self._needs.describe(uid):
+            self._add([Finding("warning", hook, need, is_mistake=False)])
         missing = await self._find_awaited_service(uid) if helm_hooks.is_awaited(hook) else None
         if missing is not None:
             message = f"it waits for {missing.name}, which does not exist in the phase {phase}"
@@ -279,7 +304,11 @@ class _Hooks:
                 if service is not None and problem.obstacle.state is State.PARTLY_SERVED:
                     self._add([Finding("warning", service, problem.message, is_mistake=False)])
                 continue
-            if _is_created_later(problem, creators) or _is_routed(problem, self._routed):
+            if (
+                _is_created_later(problem, creators)
+                or _is_routed(problem, self._routed)
+                or self._needs.explains(problem)
+            ):
                 continue
             if problem.obstacle.is_progressing and not helm_hooks.is_awaited(hook):
                 continue  # Helm does not wait for it
@@ -309,7 +338,7 @@ class _Hooks:
             with suppress(StatusError, TimeoutError, ValueError):  # a policy may forbid it, or the object was rejected
                 namespace = find_field(obj, "metadata.namespace") or "default"
                 await self._cluster.objects.delete(f"{resource}/{name}", namespace=namespace, wait=False)
-        await _run(self._cluster, STEP_S)
+        await _run(self._cluster, self._needs, STEP_S)
 
     def _add(self, findings: Sequence[Finding]) -> None:
         """A hook of several phases can have the same finding in each."""
@@ -328,9 +357,11 @@ def _add_hint(finding: Finding, phase: str) -> Finding:
     return finding
 
 
-async def _run(cluster: Target, seconds: float) -> None:
+async def _run(cluster: Target, needs: Needs, seconds: float) -> None:
     for _ in range(int(seconds / STEP_S)):
         await _provide_volumes(cluster)
+        await cluster.clock.advance(0, stall_timeout_s=math.inf)  # the scheduler tries the new pods
+        await needs.provide()
         await cluster.clock.advance(STEP_S, stall_timeout_s=math.inf)
 
 
@@ -370,7 +401,7 @@ async def _start_jobs(cluster: Target, uids: Collection[str]) -> _Jobs:
     return jobs
 
 
-async def _repeat_alone(cluster: Target, problems: dict[str, list[Problem]]) -> None:
+async def _repeat_alone(cluster: Target, needs: Needs, problems: dict[str, list[Problem]]) -> None:
     """Starts one Job at a time for the CronJobs that have exceeded a quota, and replaces that problem by the result.
 
     CronJobs that run at different times need not fit into a quota together. All CronJobs are deleted first.
@@ -389,9 +420,9 @@ async def _repeat_alone(cluster: Target, problems: dict[str, list[Problem]]) -> 
                 competitor = competitors.pop()
                 reference = f"{competitor['kind'].lower()}/{competitor['metadata']['name']}"
                 await cluster.objects.delete(reference, namespace=competitor["metadata"]["namespace"], wait=False)
-            await _run(cluster, STEP_S)  # their pods terminate, and release their quota
+            await _run(cluster, needs, STEP_S)  # their pods terminate, and release their quota
             competitors += await cluster.objects.create(job)
-            await _run(cluster, STEP_S)
+            await _run(cluster, needs, STEP_S)
             diagnosis = await diagnose(cluster.client(), uids={competitors[0]["metadata"]["uid"]})
             problems[uid] = _add_failure(others, _find_job_failure(diagnosis.problems))
 

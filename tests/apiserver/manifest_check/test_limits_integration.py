@@ -47,7 +47,7 @@ def huge(workload: dict, *fields: str) -> dict:
     ids=["deployment", "job"],
 )
 def test_too_many_pods_stop_the_check(check, workload):
-    with pytest.raises(ManifestError, match=r"more than 20 pods.*21 of them belong to \w+/web"):
+    with pytest.raises(ManifestError, match=r"more than 20 pods.*100,000 of them belong to \w+/web"):
         check(workload)
 
 

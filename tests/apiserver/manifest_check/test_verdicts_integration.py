@@ -141,9 +141,8 @@ def test_a_dump_may_come_from_a_cluster_with_other_nodes_and_addresses(check):
     exposed["spec"]["ports"][0]["nodePort"] = 8080
     headless["metadata"]["name"] = "all"
     headless["spec"] |= {"clusterIP": "None", "clusterIPs": ["None"], "ipFamilies": ["IPv6"]}
-    assert check(web)[0] == 1
     objects = (web, exposed, headless)
     for number, obj in enumerate(objects):
         obj["metadata"]["uid"] = f"uid-{number}"
     code, output = check(*objects)
-    assert code == 0 and "`kubectl get` has no nodes" in output, output
+    assert code == 0 and "it needs a node with the labels pool=large" in output, output

@@ -346,15 +346,41 @@ def _run_and_or(shell: Process, and_or: syntax.AndOr) -> None:
         if (operator == "&&" and shell.status) or (operator == "||" and not shell.status):
             continue
         shell.earlier_guesses = shell.run.guess_count
-        with _Testing(shell, is_tested=pipeline.is_negated or number < len(and_or.pipelines)):
-            if len(pipeline.stages) == 1:
-                _run(shell, pipeline.stages[0])
-            else:
-                _run_pipeline(shell, pipeline.stages)
+        outer_depth = shell.condition_depth
+        if number < len(and_or.pipelines) and _leads_to_failure(and_or.pipelines[number:]):
+            shell.condition_depth = shell.depth + 1  # `X && exit 1` asks a question, as `if X` does
+        try:
+            with _Testing(shell, is_tested=pipeline.is_negated or number < len(and_or.pipelines)):
+                if len(pipeline.stages) == 1:
+                    _run(shell, pipeline.stages[0])
+                else:
+                    _run_pipeline(shell, pipeline.stages)
+        finally:
+            shell.condition_depth = outer_depth
         if pipeline.is_negated:
             shell.status = int(not shell.status)
         if shell.run.receiver is shell:
             _handle_sigterm(shell)
+
+
+def _leads_to_failure(rest: list[tuple[str, syntax.Pipeline]]) -> bool:
+    """Returns whether the pipelines after a command go on with `&& exit 1`, or with `&& { echo …; exit 1; }`."""
+    for operator, pipeline in rest:
+        if operator != "&&":
+            return False
+        command = pipeline.stages[-1]
+        while isinstance(command, syntax.Redirected) or (isinstance(command, syntax.Group) and command.body):
+            command = (
+                command.body[-1].pipelines[-1][1].stages[-1] if isinstance(command, syntax.Group) else command.command
+            )
+        if not isinstance(command, syntax.Simple):
+            return False
+        words = ["".join(part.text for part in word if isinstance(part, syntax.Literal)) for word in command.words]
+        if words[:1] in (["exit"], ["return"]):
+            return words[1:] not in ([], ["0"])
+        if words[:1] not in (["echo"], ["printf"]):
+            return False
+    return False
 
 
 def _run_pipeline(shell: Process, stages: list[syntax.Command]) -> None:

@@ -5,6 +5,7 @@ client_defaults    redirects the defaults of client libraries inside `env`
 in_cluster_logins  makes them ignore the token of a CI pod inside `env`
 own_clusters       which clusters are the user's own inside `env`
 connection_guard   blocks and ends connections to them
+proxy_requests     finds the server that a client asks a proxy for
 child_guard        keeps child processes from them
 fork_server        gives the workers of `multiprocessing` the variables of the present block
 client_files       the kubeconfig and kubectl's cache of a fake cluster

@@ -1,7 +1,9 @@
-"""Closes the three ways to the user's own clusters that no variable redirects, for the block of `KubeCluster.env`.
+"""Closes the ways to the user's own clusters that no variable redirects, for the block of `KubeCluster.env`.
 
     a new connection       `getaddrinfo` rejects a server's host name, and `connect` its IP address, as in pytest-socket
     an open connection     it is shut down when the block begins, so its client needs a new one
+    a `proxy-url`          `send` rejects a request that asks a proxy for such a server. An open connection to that proxy
+                           may be a tunnel to the server, so it is shut down too
     a child process        child_guard.py, and fork_server.py for the workers of `multiprocessing`
 
 own_clusters.py says which clusters those are. docs/connecting-clients.md lists what the guard does not cover.
@@ -9,21 +11,26 @@ own_clusters.py says which clusters those are. docs/connecting-clients.md lists 
 
 from __future__ import annotations
 
+import _socket
 import os
 import socket
+import ssl
 import subprocess
 import threading
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
+from types import ModuleType
 from typing import Any
 
 from apiserver.testing.client_env.child_guard import guard_exec, guard_popen, guard_system
 from apiserver.testing.client_env.fork_server import update_later_workers
 from apiserver.testing.client_env.own_clusters import Isolation, active, build_address, is_forbidden, resolve
+from apiserver.testing.client_env.proxy_requests import MAX_HEAD_BYTES, find_proxied_server
 
 _patches = ExitStack()
 """All blocks share one set of patches."""
 _lock = threading.Lock()
+_SENDERS = ((socket.socket, "send"), (socket.socket, "sendall"), (ssl.SSLSocket, "send"), (ssl.SSLObject, "write"))
 
 
 @contextmanager
@@ -47,7 +54,9 @@ def keep_isolation(until: ExitStack) -> None:
 def _guarding(block: Isolation) -> Iterator[None]:
     with _lock:
         if not active:
-            _patch(socket, "getaddrinfo", _guard_getaddrinfo)
+            # The function of `socket` calls that of `_socket`. If it stays, a reference from an import can still be pickled.
+            is_replaced = getattr(socket.getaddrinfo, "__module__", "") != "socket"
+            _patch(socket if is_replaced else _socket, "getaddrinfo", _guard_getaddrinfo)
             _patch(socket.socket, "connect", _guard_connect)
             _patch(socket.socket, "connect_ex", _guard_connect)
             if isinstance(subprocess.Popen, type):  # the test may have mocked it
@@ -55,6 +64,9 @@ def _guarding(block: Isolation) -> Iterator[None]:
             for name in ("posix_spawn", "posix_spawnp", "execve"):
                 _patch(os, name, guard_exec)
             _patch(os, "system", guard_system)
+        if block.proxies and not any(other.proxies for other in active):  # few users have one, and each send pays
+            for owner, name in _SENDERS:
+                _patch(owner, name, _guard_send)
         active.append(block)
         update_later_workers(block.variables)
     try:
@@ -92,16 +104,21 @@ def _is_forbidden_connection(connection: socket.SocketType) -> bool:
         return False
     host, port = connection.getpeername()[:2]
     resolve(port)
-    return is_forbidden(build_address(host, port))
+    return is_forbidden(build_address(host, port), counts_proxies=True)
 
 
-def _patch(owner: object, name: str, guard: Callable[[Any], object]) -> None:
+def _patch(owner: ModuleType | type, name: str, guard: Callable[[Any], Any]) -> None:
     """Wraps a function until `_patches` is closed. pytest-socket may have replaced or removed it."""
     original = getattr(owner, name, None)
     if original is None:
         return
     is_inherited = name not in vars(owner)
     guarded = guard(original)
+    # pickle finds a function by these names.
+    if isinstance(owner, ModuleType):
+        guarded.__module__, guarded.__qualname__ = owner.__name__, name
+    else:
+        guarded.__module__, guarded.__qualname__ = owner.__module__, f"{owner.__qualname__}.{name}"
     setattr(owner, name, guarded)
 
     def restore() -> None:
@@ -134,6 +151,16 @@ def _guard_connect(original: Callable[..., object]) -> Callable[..., object]:
         return original(self, address)
 
     return connect
+
+
+def _guard_send(original: Callable[..., object]) -> Callable[..., object]:
+    def send(self: object, data: Any, *arguments: Any, **options: Any) -> object:
+        is_bytes = isinstance(data, bytes | bytearray | memoryview)
+        if is_bytes and (server := find_proxied_server(bytes(data[:MAX_HEAD_BYTES]))) is not None:
+            _check(*server)
+        return original(self, data, *arguments, **options)
+
+    return send
 
 
 def _check(host: object, port: object) -> None:

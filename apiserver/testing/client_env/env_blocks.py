@@ -130,7 +130,11 @@ class ClientEnvironment:
         # Parsing the file would take a fifth of the time of a short test.
         document = endpoint.find_unchanged_kubeconfig() if self.account_kubeconfig_path is None else None
 
-        under_test = [document["clusters"][0]["cluster"]["server"]] if document else [endpoint.url, *list_servers(file)]
+        under_test = (
+            [document["clusters"][0]["cluster"]["server"]]
+            if document
+            else [endpoint.url, *list_servers(file), *list_servers(file, "proxy-url")]
+        )
         variables = build_client_variables(file, admin_file.with_name(CACHE_DIR))
         _redirect_clients(file, document, under_test, variables, undo, before_connection=lambda: endpoint.url)
         undo.enter_context(_overriding(variables, earlier))

@@ -38,6 +38,7 @@ class Isolation(NamedTuple):
     Attributes:
         under_test: The servers that are allowed, also in nested blocks.
         before_connection: It is called before each connection to one of those.
+        proxies: The proxies of the forbidden servers. Only a request for such a server is forbidden there.
         kubeconfigs: The files that clients would have used without the block.
         overrides: The other variables that would have selected a cluster without the block, with their values.
         variables: The variables that lead a child process to the cluster under test. None means: unset it.
@@ -49,6 +50,7 @@ class Isolation(NamedTuple):
     kubeconfigs: frozenset[str]
     overrides: Mapping[str, str]
     variables: Mapping[str, str | None]
+    proxies: frozenset[Address] = frozenset()
 
 
 active: list[Isolation] = []
@@ -77,15 +79,18 @@ def build_isolation(
     names = set(OVERRIDING_VARIABLES).difference(IN_CLUSTER_VARIABLES)  # an operator's pod may have the same values
     overrides = {name: value for name in names if (value := os.environ.get(name))}
     forbidden = parse_urls(servers) | {IN_CLUSTER_SERVER}
-    return Isolation(forbidden, parse_urls(under_test), before_connection, paths, overrides, variables)
+    proxies = parse_urls(proxy for path in paths for proxy in list_servers(Path(path), "proxy-url"))
+    return Isolation(forbidden, parse_urls(under_test), before_connection, paths, overrides, variables, proxies)
 
 
-def is_forbidden(address: Address) -> bool:
+def is_forbidden(address: Address, *, counts_proxies: bool = False) -> bool:
     """Returns whether an address is one of the user's clusters, by its own spelling or by a name that `resolve` knows."""
     names = [name for name, ip_addresses in list(_ip_addresses.items()) if address.host in ip_addresses]
     spellings = {address, *(Address(name, address.port) for name in names)}
     blocks = list(active)
     is_allowed = any(spellings & block.under_test for block in blocks)
+    if counts_proxies and not is_allowed and any(spellings & block.proxies for block in blocks):
+        return True
     return not is_allowed and any(spellings & block.forbidden for block in blocks)
 
 
@@ -96,7 +101,8 @@ def resolve(port: int) -> None:
     """
     blocks = list(active)
     # The variables of a pod have the IP address of the in-cluster server.
-    hosts = {one.host for block in blocks for one in block.forbidden if one.port == port and one != IN_CLUSTER_SERVER}
+    guarded = {one for block in blocks for one in block.forbidden | block.proxies}
+    hosts = {one.host for one in guarded if one.port == port and one != IN_CLUSTER_SERVER}
     if hosts:
         hosts.update(one.host for block in blocks for one in block.under_test if one.port == port)
     for host in hosts.difference(_ip_addresses):

@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 from pathlib import Path
 from stat import S_ISREG
-from typing import Any
+from typing import Any, Literal
 
 from kvcluster.support.encoding.document_files import read_first_document
 from kvcluster.support.encoding.documents import DocumentError
@@ -162,26 +162,27 @@ def decode_base64(text: str) -> bytes:
     return b64decode(text.replace("\r", "").replace("\n", ""), validate=True)
 
 
-def list_servers(file: Path) -> Sequence[str]:
-    """Returns the URLs of all servers of a kubeconfig and of their proxies; none if the file is missing or invalid."""
+def list_servers(file: Path, field: Literal["server", "proxy-url"] = "server") -> Sequence[str]:
+    """Returns the URLs of all servers of a kubeconfig, or of their proxies; none if the file is missing or invalid."""
     try:
         status = file.stat()
     except OSError:
         return ()
-    return _list_servers(file.absolute(), status.st_mtime_ns, status.st_size) if S_ISREG(status.st_mode) else ()
+    urls = _list_servers(file.absolute(), status.st_mtime_ns, status.st_size) if S_ISREG(status.st_mode) else ()
+    return [url for name, url in urls if name == field]
 
 
 @lru_cache(MAX_LISTED_FILES)
-def _list_servers(file: Path, modified_ns: int, size: int) -> Sequence[str]:
+def _list_servers(file: Path, modified_ns: int, size: int) -> Sequence[tuple[str, str]]:
     try:
         entries = _read(file).get("clusters")
     except KubeconfigError:
         return ()
-    urls: list[str] = []
+    urls: list[tuple[str, str]] = []
     for entry in entries if isinstance(entries, list) else ():
         cluster = entry.get("cluster") if isinstance(entry, dict) else None
         if isinstance(cluster, dict):
-            urls += [str(cluster[field]) for field in ("server", "proxy-url") if cluster.get(field)]
+            urls += [(field, str(cluster[field])) for field in ("server", "proxy-url") if cluster.get(field)]
     return tuple(urls)
 
 

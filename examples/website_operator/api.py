@@ -96,7 +96,10 @@ class Api:
             connection.request(method, path, None if body is None else json.dumps(body), headers)
             response = connection.getresponse()
             if response.status >= 400:
-                raise ApiError(json.load(response))
+                # Not every error is a Status: the rate limiter sends its 429 as plain text.
+                text = response.read().decode()
+                is_status = response.headers.get_content_type() == "application/json"
+                raise ApiError(json.loads(text) if is_status else {"code": response.status, "message": text.strip()})
             yield response
 
 

@@ -22,11 +22,12 @@ from apiserver.server.fault_injection.contents import is_dry_run, read_body
 from apiserver.server.fault_injection.matching import FaultMatch, RequestMatcher
 from apiserver.server.fault_injection.outages import Outages, RestartableServer
 from apiserver.server.fault_injection.reactions import ReactionReporter
-from apiserver.server.fault_injection.rejections import FailureCause, build_rejection
+from apiserver.server.fault_injection.rejections import RETRY_AFTER_S, FailureCause, build_rejection
 from apiserver.server.fault_injection.replay import FaultCalls, recorded
 from apiserver.server.fault_injection.streams import cut_response, lost_response
 from apiserver.server.fault_injection.watches import WatchFaults, WatchMatch
 from apiserver.server.http import Request, Response, Serve, error_response
+from apiserver.server.http.filters.in_flight import too_many_requests
 from apiserver.server.storage import PastCaches
 from kvcluster.harness.faults.request_log import LogEntry
 from kvcluster.harness.faults.rules import FaultRule, FaultRules, RequestRule, prepare_delay, split_frequency
@@ -152,10 +153,13 @@ class ApiFaults:
     ) -> FaultRule[RequestMatcher]:
         """Makes matching requests fail with an error response, without serving them. See `LocalCluster.fail`."""
         make_error = build_rejection(status, reason, message, retry_after_s, cause)
+        is_rate_limit = status == 429 and not (reason or message)  # kube-apiserver sends that one as plain text
 
         async def action(rule: ApiRule, request: Request, serve: Serve) -> Response:
             rule.confirm()
             await read_body(request)
+            if is_rate_limit and request.info.subresource != "eviction":
+                return too_many_requests(retry_after_s or RETRY_AFTER_S)
             return error_response(make_error(request, self._registry.catalog), request.headers.get("accept", ""))
 
         return self._add(f"fail {status}", action, requests)

@@ -15,6 +15,7 @@ The cluster's own scheduler, controllers and nodes are covered only if `user_age
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator, Sequence
 from difflib import get_close_matches
 from typing import Literal, Protocol, TypedDict, get_args
@@ -29,6 +30,9 @@ from kvcluster.support.prefixes import find_common_prefix
 
 Verb = Literal["get", "list", "watch", "create", "update", "patch", "delete", "deletecollection"]
 VERBS = get_args(Verb)
+_NAMESPACE_PATTERN = re.compile(r"[a-z0-9*-]*")
+_GROUPS_WITHOUT_COLONS = ("", "apps", "batch")
+"""Their names have no colon, except those of Events, and the NAME:PORT of a proxy. Elsewhere, as in RBAC, names may have one."""
 
 
 class Match(TypedDict, total=False):
@@ -131,6 +135,12 @@ class RequestMatcher:
         self._verb = compile_pattern(verb)
         if self._verb is not None and not any(map(self._verb, VERBS)):
             raise ValueError(f"unknown verb {verb!r}; expected one of {', '.join(VERBS)}")
+        if "/" in name:
+            raise ValueError(
+                f"name {name!r}: no name has a slash; pass name={name.rpartition('/')[2]!r}, with `resource` or `namespace`"
+            )
+        if not _NAMESPACE_PATTERN.fullmatch(namespace):
+            raise ValueError(f"namespace {namespace!r}: a namespace has only lowercase letters, digits and hyphens")
         fields = self._fields = {
             "verb": verb,
             "resource": resource,
@@ -193,6 +203,9 @@ class RequestMatcher:
         has_namespace = any(resource.namespaced or resource.plural == "namespaces" for resource in resources)
         if self._fields["namespace"].strip("*") and not has_namespace:
             raise ValueError(f"{plural.removesuffix('.')} are cluster-scoped, so no request has a namespace; omit it")
+        has_plain_names = any(each.group in _GROUPS_WITHOUT_COLONS and each.plural != "events" for each in resources)
+        if ":" in self._fields["name"] and has_plain_names and not subresource:
+            raise ValueError(f"name {self._fields['name']!r}: no name of {plural.removesuffix('.')} has a colon")
         self._resource = compile_pattern(plural)
 
     def _find_mismatches(

@@ -140,6 +140,10 @@ def _identify(request: Request) -> tuple[str, bool]:
     return user.name, False
 
 
-def too_many_requests() -> Response:
-    headers = {"Content-Type": "text/plain; charset=utf-8", "Retry-After": "1", "X-Content-Type-Options": "nosniff"}
+def too_many_requests(retry_after_s: int = 1) -> Response:
+    headers = {
+        "Content-Type": "text/plain; charset=utf-8",
+        "Retry-After": str(retry_after_s),
+        "X-Content-Type-Options": "nosniff",
+    }
     return Response(429, headers, b"Too many requests, please try again later.\n")

@@ -104,11 +104,19 @@ async def test_reason_and_message_can_be_chosen(client: Client, faults: ApiFault
 
 
 async def test_retry_after_is_in_the_header_and_in_the_body(server: ApiServer, faults: ApiFaults):
-    faults.fail(verb="list", status=429, retry_after_s=7)
+    faults.fail(verb="list", status=429, retry_after_s=7, message="slow down")
     async with aiohttp.ClientSession() as session, session.get(f"{server.url}/api/v1/pods") as response:
         body = await response.json()
         assert (response.status, response.headers["Retry-After"]) == (429, "7")
         assert (body["reason"], body["details"]) == ("TooManyRequests", {"retryAfterSeconds": 7})
+
+
+@pytest.mark.parametrize(("path", "media_type"), [("", "text/plain"), ("/web/eviction", "application/json")])
+async def test_the_429_of_the_rate_limiter_is_plain_text(server: ApiServer, faults: ApiFaults, path, media_type):
+    faults.fail(status=429, retry_after_s=7)
+    url = f"{server.url}/api/v1/namespaces/default/pods{path}"
+    async with aiohttp.ClientSession() as session, session.post(url, json={}) as response:
+        assert (response.status, response.content_type, response.headers["Retry-After"]) == (429, media_type, "7")
 
 
 async def test_the_kubernetes_package_retries_a_request_after_429(server: ApiServer, faults: ApiFaults):

@@ -34,14 +34,15 @@ class ClockReporter:
         self._node_hashes: dict[bytes, int] = {}  # by key, without the fields of a heartbeat
         self._activity.describe_object = self._describe_object
         server.registry.observe_changes(self._on_events, on_lost=lambda: None)
-        if clock.mode == "manual":
+        if clock.mode != "real":
             server.pipeline.on_outside_request = self._on_outside_request
 
     def _on_outside_request(self, request: Request) -> None:
-        """The client may be waiting for a brief step, as `kubectl wait` does after an `advance`."""
+        """The client may be waiting for a brief step or a deadline, as `kubectl wait` does."""
         is_renewal = request.info.group == LEASE_GROUP and request.info.verb in _RENEWAL_VERBS
         if not is_renewal:
             self._parking.end()
+            self._parking.has_client_asked = True
 
     def _on_events(self, events: Sequence[Event]) -> None:
         for event in events:

@@ -51,8 +51,6 @@ def describe_assumptions(assumptions: Assumptions, *, max_lines: int | None = MA
         if assumption.outcome is Outcome.NEEDS_NO_MACHINE:
             heading = REAL_NODES_HEADING  # The nodes of one record are all real or all simulated.
             lines.append(f"{subject}: {assumption.detail}")
-        elif assumption.outcome is Outcome.IS_NOT_ROOT:
-            lines.append(f"{subject}: {assumption.image} satisfies runAsNonRoot, although the real image runs as root")
         else:
             lines.append(f"{subject}: {name_program(assumption)} {_PREDICATES[assumption.outcome]}")
     if unlisted := len(assumptions.pods) - len(listed):

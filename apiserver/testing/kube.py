@@ -552,8 +552,9 @@ class KubeCluster(ABC):
         wait: bool = True,
         timeout_s: float = WAIT_S,
         label_selector: str | None = None,
+        missing_ok: bool = False,
     ) -> None:
-        """Deletes an object and waits until it is gone. Does nothing if it does not exist.
+        """Deletes an object and waits until it is gone. Does nothing if it is gone already.
 
         Dependents are deleted in the background, as with `kubectl delete`.
 
@@ -565,10 +566,12 @@ class KubeCluster(ABC):
                 virtual clock waits for clients (`reaction_time_s`).
             label_selector: Deletes all objects that match, such as "app=web". `reference` is then a resource. If objects
                 match only in other namespaces, a warning names those namespaces.
+            missing_ok: Whether the object need never have existed, as in code that cleans up.
 
         Raises:
             TimeoutError: The object still exists, for example because of a finalizer.
-            ValueError: The reference is malformed, or the resource is unknown.
+            ValueError: The reference is malformed, the resource is unknown, or the cluster has never had the object in this
+                namespace. A real cluster has no such history, so there that is a warning.
         """
         self._caller.call(
             self.aio.delete,
@@ -577,6 +580,7 @@ class KubeCluster(ABC):
             wait=wait,
             timeout_s=timeout_s,
             label_selector=label_selector,
+            missing_ok=missing_ok,
         )
 
     @checked

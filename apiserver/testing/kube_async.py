@@ -365,10 +365,16 @@ class AsyncKubeCluster(ABC):
         wait: bool = True,
         timeout_s: float = WAIT_S,
         label_selector: str | None = None,
+        missing_ok: bool = False,
     ) -> None:
-        """Deletes an object and waits until it is gone. Does nothing if it does not exist. See `KubeCluster.delete`."""
+        """Deletes an object and waits until it is gone. See `KubeCluster.delete`."""
         await self._backend.objects.delete(
-            reference, namespace=namespace, wait=wait, timeout_s=timeout_s, label_selector=label_selector
+            reference,
+            namespace=namespace,
+            wait=wait,
+            timeout_s=timeout_s,
+            label_selector=label_selector,
+            missing_ok=missing_ok,
         )
 
     @in_cluster_loop

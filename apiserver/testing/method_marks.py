@@ -32,9 +32,14 @@ def has_effect[Method: Callable[..., object]](effect: Effect) -> Callable[[Metho
     return mark
 
 
+def find_effect(function: Callable[..., object]) -> Effect | None:
+    """Returns the effect that a function declares, if it does. The methods of handles declare none."""
+    return getattr(function, "_effect", None)
+
+
 def effect_of(method: Callable[..., object]) -> Effect:
     """Returns the effect of a bound or unbound method. Raises TypeError if the method does not declare one."""
-    effect: Effect | None = getattr(method, "_effect", None)
+    effect = find_effect(method)
     if effect is None:
         raise TypeError(f"{method.__qualname__} needs the decorator `has_effect`")
     return effect

@@ -100,7 +100,7 @@ class ApiHandler:
         # The request awaits its restore, and responds with the error.
         self._restores = Tasks(on_failure=lambda error: None, expected=(*STATUSES, *ORDINARY_ERRORS))
         self.address = CapabilityUrl("that `apiserver up --json` prints as test_url")
-        kube = AsyncLocalCluster._for_backend(cluster, DirectCaller())
+        kube = AsyncLocalCluster._for_backend(cluster, DirectCaller(hooks=cluster.calls))
         self._methods = {
             name: ApiMethod(method, partial(method, kube))
             for name, method in inspect.getmembers(AsyncLocalCluster, inspect.isfunction)

@@ -100,6 +100,7 @@ class Situation:
         catch_up_s: Up to when a running `settle` skips in "real" mode too, because the clock is behind the real time.
         is_step_awaited: Whether a request cannot be served before a brief step ends. The request may come from a callee.
         awaits_observer: Whether work waits in real time for a client, as with `delays="observed"`.
+        is_awaited: Whether anybody waits for the cluster. Otherwise "auto" skips only brief steps.
         holds: The calls into users' code.
         reaction_real_s: Until when clients may react to a change that their watches were sent (reactions.py).
         do_reactions_take_time: Whether a client's reaction leads to brief steps, as with realistic delays.
@@ -125,6 +126,7 @@ class Situation:
     catch_up_s: float = -inf
     is_step_awaited: bool = False
     awaits_observer: bool = False
+    is_awaited: bool = True
     holds: Sequence[Hold] = ()
     reaction_real_s: float = -inf
     do_reactions_take_time: bool = False
@@ -295,7 +297,7 @@ def _find_goal_s(situation: Situation) -> float:
         return min(work_s, situation.target_s)
     if situation.mode == "real":
         return min(work_s, situation.catch_up_s) if situation.now_s < situation.catch_up_s else inf
-    if situation.mode == "auto" and not situation.awaits_observer:
+    if situation.mode == "auto" and situation.is_awaited and not situation.awaits_observer:
         return work_s
     if situation.brief_s == inf or (situation.mode == "manual" and situation.is_parked):
         return inf

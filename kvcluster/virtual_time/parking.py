@@ -2,7 +2,7 @@
 
     advance ends ──▶ PARKED ──a wait, a request of an outside client, or a new brief step──▶ the pending brief steps run
 
-It reads no clock.
+It also knows whether anybody waits for the cluster, which lets an "auto" clock skip deadlines. It reads no clock.
 """
 
 from __future__ import annotations
@@ -27,6 +27,13 @@ class Parking:
         self._parked_steps: list[tuple[float, PendingStep]] | None = None
         """While the clock is parked: the brief steps that were pending at the end of the `advance`, with their due times."""
         self._waits = 0
+        self.has_client_asked = False
+        """Whether an outside client has sent a request since the test's last call. The cluster cannot see whether it waits."""
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether the test waits for the cluster, or an outside client may."""
+        return self._waits > 0 or self.has_client_asked
 
     @property
     def is_parked(self) -> bool:

@@ -26,8 +26,14 @@ class ProcessChanges:
     def __init__(self) -> None:
         self._spans: list[_Span] = []
         self._running = 0
+        self._last_began_s = -inf
+
+    def is_changing_since(self, since_s: float) -> bool:
+        """Returns whether a stop or a start is going on, and the last one began after `since_s`."""
+        return self._running > 0 and self._last_began_s > since_s
 
     def begin(self, now_s: float) -> None:
+        self._last_began_s = now_s
         if not self._running:
             self._spans.append(_Span(now_s))
         self._running += 1

@@ -26,7 +26,6 @@ from apiserver.nodes.pods.atomic_writer import write_files
 from apiserver.nodes.pods.container_checks import (
     check_pull_secrets,
     check_user,
-    needs_non_root_image,
     validate_image_name,
 )
 from apiserver.nodes.pods.container_fields import SPEC_FIELDS, list_used_volumes

@@ -66,14 +66,6 @@ async def check_pull_secrets(pod: api.Pod, find: Find) -> PodEvent | None:
     )
 
 
-def needs_non_root_image(pod: api.Pod, container: api.Container) -> bool:
-    """Returns whether the user of the container's image decides whether it satisfies runAsNonRoot."""
-    own, shared = container.get("securityContext") or {}, pod["spec"].get("securityContext") or {}
-    if not own.get("runAsNonRoot", shared.get("runAsNonRoot")):
-        return False
-    return own.get("runAsUser", shared.get("runAsUser")) is None
-
-
 def check_user(pod: api.Pod, container: api.Container, image_user: str) -> None:
     """Raises RuntimeFailure if the container violates runAsNonRoot. `image_user` is a number, a name, or "" for root."""
     own, shared = container.get("securityContext") or {}, pod["spec"].get("securityContext") or {}

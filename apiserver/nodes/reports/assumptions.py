@@ -38,8 +38,6 @@ class Outcome(StrEnum):
     """The pod's phase waits for the exit of a script, which has run for longer than it could be interpreted."""
     RUNS_TRAP = "runs-trap"
     """The script's trap for SIGTERM has decided when and how the container exits, but the script has unknown programs."""
-    IS_NOT_ROOT = "is-not-root"
-    """The container starts with runAsNonRoot, although its image is known to run as root. A kubelet rejects that."""
     KEEPS_RUNNING = "keeps-running"
     """The container is assumed to be a server."""
     NEEDS_NO_MACHINE = "needs-no-machine"

@@ -60,7 +60,9 @@ class ClientActivity:
         self.read_leases: set[tuple[str, str]] = set()
         self._registry = registry
         self._watches = watches
-        self._in_flight = 0
+        self._in_flight: set[Request] = set()
+        self._user = ""
+        self._told_s = self._written_s = -inf  # when it last got another client's change, and last began a write
         self._active_s = self._changed_s = monotonic()
         self._leases: dict[tuple[str, str], _HeldLease] = {}  # by namespace and name
 
@@ -72,17 +74,45 @@ class ClientActivity:
                 self.read_leases.add((info.namespace, info.name))
             is_lease_write = info.group == LEASE_GROUP and info.verb in ("create", "update", "patch")
             return await (self._write_lease(request, serve) if is_lease_write else serve(request))
-        self._in_flight += 1
+        self._in_flight.add(request)
+        self._user = request.user.name
+        if request.method != "GET":
+            self._written_s = monotonic()
         try:
             response = await serve(request)
         finally:
-            self._in_flight -= 1
+            self._in_flight.discard(request)
             self._active_s = monotonic()
             if request.method != "GET":
                 self._record_change()
         if isinstance(response.stream, OpenStream) and response.stream.is_watch:
-            response.stream.on_delivery = self._record_change
+            response.stream.on_delivery = self._record_delivery
         return response
+
+    def _record_delivery(self, revision: int) -> None:
+        self._record_change()
+        write = self._registry.writers.find(revision)
+        if revision and (write is None or write[1].user != self._user):
+            self._told_s = self._changed_s
+
+    @property
+    def since_change_s(self) -> float:
+        """The seconds since a watch of the process was sent a change that another user has made."""
+        return monotonic() - self._told_s
+
+    @property
+    def since_write_s(self) -> float:
+        """The seconds since the process last began a write."""
+        return monotonic() - self._written_s
+
+    @property
+    def has_open_request(self) -> bool:
+        return bool(self._in_flight)
+
+    @property
+    def has_held_request(self) -> bool:
+        """Whether a fault is holding one of its requests."""
+        return any(request.faults for request in self._in_flight)
 
     def _record_change(self) -> None:
         self._active_s = self._changed_s = monotonic()

@@ -48,6 +48,7 @@ class ApiFaultInjector:
         faults: The methods that inject faults.
         inspector: Sees each request of a client right before the faults do; or None.
         on_client_request: Called with the name of the authenticated user and each request of a client; or None.
+        tracked: The activity of each process of `track`, by its name.
         operator_prefixes: How the names of the processes of each running `run_operator` begin.
     """
 
@@ -67,7 +68,7 @@ class ApiFaultInjector:
         self.operator_prefixes: set[str] = set()
         self._server = server
         self._before_request = before_request
-        self._tracked: dict[str, ClientActivity] = {}  # by process
+        self.tracked: dict[str, ClientActivity] = {}
         server.interceptor = self
 
     async def __call__(self, request: Request, serve: Serve) -> Response:
@@ -82,14 +83,14 @@ class ApiFaultInjector:
         request.process = find_token_id(user) or user.name
         if self.on_client_request is not None:
             self.on_client_request(user.name, request)
-        activity = self._tracked.get(request.process)
+        activity = self.tracked.get(request.process)
         return await self.requests(request, serve if activity is None else partial(activity, serve=serve))
 
     def track(self, process: str) -> ClientActivity:
         """Tracks the requests and watches that a process starts from now on. It is named as in `Match.process`."""
-        if process not in self._tracked:
-            self._tracked[process] = ClientActivity(process, self._server.registry, self.faults.watches)
-        return self._tracked[process]
+        if process not in self.tracked:
+            self.tracked[process] = ClientActivity(process, self._server.registry, self.faults.watches)
+        return self.tracked[process]
 
     def is_from_operator(self, request: Request) -> bool:
         """Returns whether a process of `run_operator` has sent a request."""

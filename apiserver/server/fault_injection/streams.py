@@ -93,14 +93,14 @@ def lost_response(response: Response, until: asyncio.Event | None = None) -> Res
 
 
 class ReportingSink:
-    """A StreamSink that passes everything on to another StreamSink, and calls `report` for each delivery."""
+    """A StreamSink that passes everything on, and reports the revision of each delivery; 0 for a bookmark."""
 
-    def __init__(self, sink: StreamSink, report: Callable[[], None]) -> None:
+    def __init__(self, sink: StreamSink, report: Callable[[int], None]) -> None:
         self._sink = sink
         self._report = report
 
     def deliver(self, lines: EncodedLines) -> bool:
-        self._report()
+        self._report(lines.revision if lines.count else 0)
         return self._sink.deliver(lines)
 
     async def drain(self) -> None:
@@ -260,7 +260,7 @@ class OpenStream:
         source ──▶ DelayingSink of `hold` ──▶ DelayingSink of `silence` ──▶ client
 
     Without a fault, events go directly to the client. For a stream that is no watch, each chunk counts as an event.
-    `on_close` is called when the stream closes. `on_delivery`, if set before `attach`, is called when events are sent.
+    `on_close` is called when the stream closes. `on_delivery`, if set before `attach`, gets the revision of events that are sent.
     `wrap_sink`, if set before `attach`, wraps the sink of the client, behind all faults.
     """
 
@@ -274,7 +274,7 @@ class OpenStream:
     ) -> None:
         self.request = request
         self.is_watch = request.info.verb == "watch"
-        self.on_delivery: Callable[[], None] | None = None
+        self.on_delivery: Callable[[int], None] | None = None
         self.log_source = response.log_source
         self.wrap_sink: Callable[[StreamSink], StreamSink] | None = None
         self._tunnel = response.tunnel

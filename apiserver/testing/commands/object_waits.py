@@ -30,6 +30,7 @@ if TYPE_CHECKING:
 
 MAX_NAMESPACES = 3
 """The number of other namespaces that a message names. More would not help to notice a forgotten `namespace=`."""
+PASSED_STATE = "The awaited state held when the wait began, but it passed when a process reacted to an earlier change."
 
 FindPastNamespaces = Callable[[ResourceName, str, str, str], Awaitable[set[str] | None]]
 """The signature of `Records.find_past_namespaces`."""
@@ -48,6 +49,7 @@ class ObjectWait:
         collect_evidence: Reads the records of a fake cluster, after a timeout; None for a real cluster.
         find_past_namespaces: Asks the history of a fake cluster where objects have ever been; None for a real cluster.
         seen: The plural and the name of each object that the test has seen; None except on a real cluster.
+        await_reactions: Waits for the pending reactions of processes, and returns whether there were any.
     """
 
     client: Client
@@ -62,7 +64,9 @@ class ObjectWait:
     collect_evidence: Callable[[], Awaitable[Evidence]] | None
     find_past_namespaces: FindPastNamespaces | None
     seen: set[tuple[str, str]] | None = None
+    await_reactions: Callable[[], Awaitable[bool]] | None = None
     _limit: WaitLimit = field(init=False)
+    _has_passed: bool = field(default=False, init=False)
 
     def __post_init__(self) -> None:
         self._limit = WaitLimit(self.timeout_s)
@@ -70,15 +74,22 @@ class ObjectWait:
     async def for_name(self, name: str, first: Object | None = None) -> Object:
         """Waits for one object. `first` is its present state, if the caller has just received it."""
 
+        is_own_deletion = first is not None
+
         async def wait(resource: ServedResource) -> Object:
             nonlocal first
             scope, selector = self._scope_of(resource), name_selector(name)
-            last = None
-            with ignoring_absence():
-                last = await self.client.get(resource.name, name, scope)
+
+            async def read() -> list[Object]:
+                with ignoring_absence():
+                    return [await self.client.get(resource.name, name, scope)]
+                return []
+
+            matches = await read()
+            last = next(iter(matches), None)
             first = first or last
             if first is None and self.until == "deleted":
-                await self._check_absence(resource, name=name)
+                await self.check_absence(resource, name=name)
 
             def is_done(matches: Collection[Object]) -> bool:
                 nonlocal last
@@ -87,7 +98,8 @@ class ObjectWait:
                     last = None
                 return is_in_state(resource.kind, last, self.until)
 
-            if is_done([last] if last else []) or await self._watch(resource, is_done, field_selector=selector):
+            is_true = is_done(matches) and (is_own_deletion or await self._stays_true(is_done, read))
+            if is_true or await self._watch(resource, is_done, field_selector=selector):
                 return last or {}
             raise await self._build_error(await self._explain(resource, name, last))
 
@@ -98,9 +110,13 @@ class ObjectWait:
 
         async def wait(resource: ServedResource) -> list[Object]:
             await reject_reference(self.client, selector, self.namespace, resource)
-            last, _ = await self.client.list_all(resource.name, self._scope_of(resource), label_selector=selector)
+
+            async def read() -> list[Object]:
+                return (await self.client.list_all(resource.name, self._scope_of(resource), label_selector=selector))[0]
+
+            last = await read()
             if not last and self.until == "deleted":
-                await self._check_absence(resource, label_selector=selector)
+                await self.check_absence(resource, label_selector=selector)
 
             def find_pending() -> Object | None:
                 return next((obj for obj in last if not is_in_state(resource.kind, obj, self.until)), None)
@@ -119,13 +135,23 @@ class ObjectWait:
                         return False
                 return True
 
-            if is_done(last) or await self._watch(resource, is_done, label_selector=selector):
+            is_true = is_done(last) and await self._stays_true(is_done, read)
+            if is_true or await self._watch(resource, is_done, label_selector=selector):
                 return sorted(last, key=lambda obj: obj["metadata"]["name"])
             if pending := find_pending():
                 raise await self._build_error(await self._explain(resource, pending["metadata"]["name"], pending))
             raise await self._build_error(await self._explain_count(resource, selector, len(last), count))
 
         return await self._while_served(self.resource_name, wait)
+
+    async def _stays_true(
+        self, is_done: Callable[[Collection[Object]], bool], read: Callable[[], Awaitable[list[Object]]]
+    ) -> bool:
+        """Checks a wait that is true at its beginning again, if a process has yet to react to the test's last action."""
+        if self.await_reactions is None or not await self.await_reactions():
+            return True
+        self._has_passed = not is_done(await read())
+        return not self._has_passed
 
     async def _while_served[Result](self, subject: str, wait: Callable[[ServedResource], Awaitable[Result]]) -> Result:
         """Runs a wait as soon as its resource is served, and again if the CRD is replaced meanwhile.
@@ -189,28 +215,36 @@ class ObjectWait:
                 namespaces.update(obj["metadata"]["namespace"] for obj in matches)
         return ", ".join(sorted(namespaces - {self.namespace})[:MAX_NAMESPACES])
 
-    async def _check_absence(self, resource: ServedResource, name: str = "", label_selector: str = "") -> None:
-        """Raises ValueError if a wait for a deletion would pass only because it looks for the wrong objects."""
+    async def check_absence(
+        self, resource: ServedResource, name: str = "", label_selector: str = "", *, is_deletion: bool = False
+    ) -> None:
+        """Raises ValueError if a deletion, or a wait for one, would pass only because it looks for the wrong objects."""
+        outcome = "the deletion of {} did nothing" if is_deletion else "the wait for the deletion of {} passed at once"
         scope, namespaces = self._scope_of(resource) or "", None
         if self.find_past_namespaces is not None:
             namespaces = await self.find_past_namespaces(resource.name, scope, name, label_selector)
         if namespaces is None:
             if name:
-                has_warned = await self._warn_if_elsewhere(resource, field_selector=name_selector(name))
+                has_warned = await self._warn_if_elsewhere(resource, outcome, field_selector=name_selector(name))
                 if not has_warned and self.seen is not None and (resource.name.plural, name) not in self.seen:
                     warnings.warn(
-                        f"the wait for the deletion of {self.resource_name}/{name} passed at once, and the test has never "
+                        outcome.format(f"{self.resource_name}/{name}") + ", and the test has never "
                         "seen that object. Check the name, or first wait until the object exists",
                         stacklevel=1,
                     )
             elif label_selector:
-                await self._warn_if_elsewhere(resource, label_selector=label_selector)
+                await self._warn_if_elsewhere(resource, outcome, label_selector=label_selector)
             return
         if scope in namespaces:
             return
 
         subject = f"{self.resource_name}/{name}" if name else f"{resource.name.plural} that match {label_selector!r}"
-        problem = f"cannot wait for the deletion of {subject}"
+        problem = f"cannot delete {subject}" if is_deletion else f"cannot wait for the deletion of {subject}"
+        advice = (
+            "To allow that, pass missing_ok=True"
+            if is_deletion
+            else "To assert that it is absent, use `get`, which returns None"
+        )
         if namespaces:
             elsewhere = ", ".join(sorted(namespaces)[:MAX_NAMESPACES])
             raise ValueError(
@@ -220,18 +254,18 @@ class ObjectWait:
         if name:  # a selector that has never matched may check that the code under test has left nothing behind
             raise ValueError(
                 f"{problem}: the cluster has never had that object. Check the name, or first wait until the object exists. "
-                "To assert that it is absent, use `get`, which returns None"
+                + advice
             )
 
-    async def _warn_if_elsewhere(self, resource: ServedResource, **selector: str) -> bool:
-        """Warns if a wait for a deletion may pass only for lack of `namespace=`. Returns whether it has warned.
+    async def _warn_if_elsewhere(self, resource: ServedResource, outcome: str, **selector: str) -> bool:
+        """Warns if a deletion or a wait may pass only for lack of `namespace=`. Returns whether it has warned.
 
         Without the history, it is no error: an operator that has deleted its copy of an object leaves the same state.
         """
         if self.is_default_namespace and (elsewhere := await self.find_elsewhere(resource, **selector)):
             (text,) = selector.values()
             warnings.warn(
-                f"the wait for the deletion of {resource.name.plural} with {text} passed at once, because they are "
+                outcome.format(f"{resource.name.plural} with {text}") + ", because they are "
                 f"not in the namespace {self.namespace}; but they exist in {elsewhere}. Is namespace= missing?",
                 stacklevel=1,
             )
@@ -242,6 +276,8 @@ class ObjectWait:
         from apiserver.testing.failures.waits import explain_timeout
 
         activity = self._limit.describe_activity()
+        if self._has_passed:
+            activity += f"\n{PASSED_STATE}"
         return TimeoutError(await explain_timeout(self.client, timeout, self.collect_evidence, self.hint, activity))
 
     def _format_headline(self, subject: str) -> str:

@@ -123,6 +123,7 @@ class ObjectCommands:
         self._cluster_clock: Clock | None = None  # The Kubernetes API does not reveal it.
         self._collect_evidence: Callable[[], Awaitable[Evidence]] | None = None  # Only a fake cluster has any.
         self._find_past_namespaces: FindPastNamespaces | None = None  # Only a fake cluster has a history.
+        self._await_reactions: Callable[[], Awaitable[bool]] | None = None  # Only a fake cluster runs processes.
         self._seen: set[tuple[str, str]] | None = None  # On a real cluster, it takes the place of the history.
 
     @property
@@ -493,20 +494,25 @@ class ObjectCommands:
         wait: bool = True,
         timeout_s: float = WAIT_S,
         label_selector: str | None = None,
+        missing_ok: bool = False,
     ) -> None:
-        """Deletes an object and waits until it is gone. Does nothing if it does not exist. See `KubeCluster.delete`."""
+        """Deletes an object and waits until it is gone. See `KubeCluster.delete`."""
 
         async def send(target: Reference) -> Object:
             resource, name, scope = target
             return await self._client.delete(resource.name, name, scope, propagation_policy="Background")
 
         references = await self._select(reference, namespace, label_selector)
-        if label_selector is not None and not references:
+        if label_selector is not None and not references and not missing_ok:
             await self._warn_if_selected_elsewhere(reference, namespace or "default", label_selector)
         results = {}
         for selected in references:
             with ignoring_absence():
                 results[selected] = await self._run_on(selected, namespace, send)
+        if label_selector is None and not results and not missing_ok:
+            resource, name = split_reference(reference)
+            search = self._begin_wait(resource, namespace or "default", "deleted", timeout_s)
+            await search.check_absence(await self._resources.resolve(resource), name=name, is_deletion=True)
         for selected, result in results.items():
             if wait and is_deleting(result):  # otherwise it is already deleted
                 resource, name = split_reference(selected)
@@ -596,6 +602,7 @@ class ObjectCommands:
             self._collect_evidence,
             self._find_past_namespaces,
             self._seen,
+            self._await_reactions,
         )
 
     async def install_webhooks(

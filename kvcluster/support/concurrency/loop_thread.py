@@ -15,11 +15,11 @@ import inspect
 import os
 import sys
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping
 from concurrent.futures import Future
 from contextlib import suppress
 from types import FrameType
-from typing import Any
+from typing import Any, NamedTuple, Protocol
 
 from kvcluster.support.concurrency.failed_checks import FailedChecks
 from kvcluster.support.concurrency.lifecycle import (
@@ -45,6 +45,27 @@ PROBE_S = 1.0
 LastCall = Callable[[], Awaitable[object]]
 
 
+class Call(NamedTuple):
+    """A call into an event loop.
+
+    `is_creator_blocked` is true for a blocking call of the thread that has created the LoopThread, such as a test. That caller
+    cannot be a webhook or a client that the loop is waiting for.
+    """
+
+    function: Callable[..., Any]
+    arguments: tuple[Any, ...]
+    options: Mapping[str, Any]
+    is_creator_blocked: bool = False
+
+
+class CallHooks(Protocol):
+    """What surrounds each call, in the loop that serves it."""
+
+    async def before_call(self, call: Call) -> None: ...
+
+    def after_call(self) -> None: ...
+
+
 class LoopThread:
     """A daemon thread that runs an event loop. The first call starts it.
 
@@ -55,8 +76,7 @@ class LoopThread:
         loop_factory: Creates the event loop.
         stop_timeout_s: The deadline of `stop`, in seconds. A call raises TimeoutError if a callback blocks the loop that long.
         on_blocked: Called in the stopping thread if the loop is blocked at that deadline or has died, to release what it can.
-        before_call: Awaited in the loop before each call. It gets True for a blocking call of the thread that has created this
-            object, such as a test. That caller cannot be a webhook or a client that the loop is waiting for.
+        hooks: What the loop does before and after each call.
         build_stopped_error: Builds the error of a call during or after the stop, from a message.
 
     Attributes:
@@ -70,7 +90,7 @@ class LoopThread:
         loop_factory: Callable[[], asyncio.AbstractEventLoop] = unpatched.EventLoop,
         stop_timeout_s: float = STOP_TIMEOUT_S,
         on_blocked: Callable[[], object] = lambda: None,
-        before_call: Callable[[bool], Awaitable[object]] | None = None,
+        hooks: CallHooks | None = None,
         build_stopped_error: Callable[[str], Exception] = RuntimeError,
     ) -> None:
         self.name = name
@@ -80,7 +100,7 @@ class LoopThread:
         self.loop: asyncio.AbstractEventLoop | None = None
         self._loop_factory = loop_factory
         self._on_blocked = on_blocked
-        self._before_call = before_call
+        self._hooks = hooks
         self._creator_id = threading.get_ident()
         self._build_stopped_error = build_stopped_error
         self._executor = DaemonExecutor(name)
@@ -180,8 +200,8 @@ class LoopThread:
             assert task is not None
             self._calls[task] = None
             try:
-                if self._before_call is not None:
-                    await self._before_call(is_creator_blocked)
+                if self._hooks is not None:
+                    await self._hooks.before_call(Call(function, arguments, options, is_creator_blocked))
                 result = function(*arguments, **options)
                 return await result if inspect.isawaitable(result) else result
             except asyncio.CancelledError:
@@ -190,6 +210,8 @@ class LoopThread:
                 raise
             finally:
                 del self._calls[task]
+                if self._hooks is not None:
+                    self._hooks.after_call()
 
         def begin() -> None:
             task = loop.create_task(call())

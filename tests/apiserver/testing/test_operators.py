@@ -127,9 +127,9 @@ async def test_every_way_to_get_credentials_follows_the_service_account(kube: Lo
 
 @pytest.mark.parametrize("tls", [False, True])
 def test_a_service_account_is_rejected_if_the_cluster_would_allow_everything(tls: bool):
-    with LocalCluster(nodes=0, controllers=None, scheduler=None, tls=tls) as kube:
+    with LocalCluster(nodes=0, controllers=None, scheduler=None, tls=tls, authorization="AlwaysAllow") as kube:
         kube.apply(RBAC)
-        with pytest.raises(RuntimeError, match='authorization="RBAC"'), kube.env(service_account="default/operator"):
+        with pytest.raises(RuntimeError, match="AlwaysAllow"), kube.env(service_account="default/operator"):
             pass
 
 

@@ -131,8 +131,8 @@ def test_delayed_bookmarks_do_not_make_the_clock_run_ahead(kube, api, clock):
     started_s = clock.now_s()
     with kube.delay_watches(90, resource="secrets", optional=True):  # time="auto" skips the delay
         create_secrets(kube, "late")
-        assert next(events)["type"] == "ADDED"
         kube.settle()
+        assert next(events)["type"] == "ADDED"
         assert clock.now_s() - started_s < HOUR_S / 2
 
 

@@ -9,6 +9,7 @@ import math
 import socket
 import sys
 import threading
+import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager
 from functools import partial
@@ -126,6 +127,7 @@ async def test_a_client_has_time_to_resume_its_watch_before_the_next_advance(has
 def test_auto_waits_too(has_waited: threading.Event):
     with LocalCluster(time="auto", reaction_time_s=FOREVER_S) as kube, watching(kube, PODS):
         kube.apply(SLEEPER)
+        urllib.request.urlopen(f"{kube.url}/version").close()  # without a client's request, nobody waits
         assert has_waited.wait(WAIT_S)
         assert kube.get("pod/sleeper")["status"]["phase"] == "Running"
 
@@ -178,6 +180,7 @@ def test_an_invalid_reaction_time_is_rejected(seconds: float):
 def test_waiting_for_a_passive_client_extends_only_a_default_timeout(has_waited: threading.Event, method: str):
     with LocalCluster(time="auto", reaction_time_s=FOREVER_S) as kube, watching(kube, PODS):
         kube.apply(SLEEPER)
+        urllib.request.urlopen(f"{kube.url}/version").close()  # without a client's request, nobody waits
         assert has_waited.wait(WAIT_S)
         wait = {
             "wait": partial(kube.wait, "pod/sleeper", "Succeeded"),

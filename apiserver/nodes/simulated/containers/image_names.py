@@ -10,7 +10,10 @@ import re
 from apiserver.nodes.runtime import full_name, short_name
 
 _MISSING = re.compile(
-    r"(?<![a-z0-9])(?:no-?such|non-?exist|not-?exist|does-?nt-?exist|does-?not-?exist|(?:invalid|not-?found)(?![a-z0-9]))"
+    r"(?<![a-z0-9])(?:no-?such|non-?exist|not-?exist|does-?nt-?exist|does-?not-?exist)"
+    r"|(?:^|/)(?:invalid|not-?found)(?:[/:@]|$)"  # a segment of the path
+    r"|^(?:[^/]*\.)?(?:invalid|not-?found)(?:[.:][^/]*)?/"  # a label of the host
+    r"|:(?:invalid|not-?found)(?:@|$)"  # the tag
     r"|:404$|(?:^|/)nginx:1\.161$"
 )
 """Matches the names of missing images. nginx:1.161 is the typo in the Kubernetes documentation of Deployments."""

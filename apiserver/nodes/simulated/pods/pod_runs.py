@@ -130,6 +130,10 @@ class PodRuns:
             if run is not None:
                 await run.wait_for_status()
 
+    def has_brief_step(self, uid: str) -> bool:
+        """Returns whether the pod with a UID waits for a brief step, such as the stop of a container."""
+        return uid in self._runs and self._runs[uid].has_brief_step
+
     def retry_pulls(self, pod: api.Pod) -> None:
         """Handles a change of the images on the pod's node."""
         run = self._runs.get(pod["metadata"]["uid"])

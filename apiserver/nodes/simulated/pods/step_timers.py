@@ -37,12 +37,13 @@ class Due(NamedTuple):
 class StepTimers:
     """Wakes a pod for its next brief step, its next deadline and its next routine step."""
 
-    __slots__ = ("_next_step_s", "_pod", "_timers")
+    __slots__ = ("_next_step_s", "_pod", "_timers", "has_brief_step")
 
     def __init__(self, pod: SimulatedPod, now_s: float) -> None:
         self._pod = pod
         self._timers: list[TimerHandle] = []
         self._next_step_s = now_s
+        self.has_brief_step = False
 
     @property
     def now_s(self) -> float:
@@ -78,6 +79,7 @@ class StepTimers:
             else:
                 deadline_s = min(deadline_s, step.at_s)
         clock = self._pod.context.clock
+        self.has_brief_step = brief_s < inf
         if brief_s < inf:
             self._timers.append(for_step(clock, BRIEF_S).call_later(brief_s - now_s, wake))
         if deadline_s < brief_s:  # otherwise the brief step comes first, and sets the timers again

@@ -91,7 +91,19 @@ def test_without_a_command_the_image_determines_the_behavior():
 
 
 @pytest.mark.parametrize(
-    "image", ["nginx:does-not-exist", "nosuchimage", "nonexistent:1", "registry.invalid/app", "web:404", "nginx:1.161"]
+    "image",
+    [
+        "nginx:does-not-exist",
+        "nosuchimage",
+        "nonexistent:1",
+        "registry.invalid/app",
+        "web:404",
+        "nginx:1.161",
+        "invalid",
+        "acme/not-found:1",
+        "web:invalid",
+        "invalid.example:5000/app",
+    ],
 )
 def test_some_names_mean_images_that_do_not_exist(image):
     assert is_missing(image) and validate_image_name(image) is None
@@ -99,6 +111,13 @@ def test_some_names_mean_images_that_do_not_exist(image):
 
 def test_images_with_other_valid_names_exist():
     names = ["nginx", "localhost:5000/a/b_c:1.0", "ghcr.io/a/b@sha256:" + "0" * 64, "cache-invalidator:v1", "app:1404"]
+    names += [
+        "acme/not-found-page:2",
+        "acme/invalid-orders:1",
+        "app:1-invalid",
+        "app.invalid:1",
+        "my-invalid.example/app",
+    ]
     assert [image for image in names if is_missing(image) or validate_image_name(image)] == []
     assert all(map(validate_image_name, ["Web:1", "web::1", ""]))
 

@@ -109,16 +109,13 @@ def test_a_program_that_reads_an_open_stdin_keeps_running(kube: LocalCluster):
     assert read_states(kube) == dict.fromkeys(waiting, "running") | dict.fromkeys(exiting, "Completed")
 
 
-def test_a_root_image_that_starts_with_run_as_non_root_is_an_assumption(kube: LocalCluster):
+def test_a_known_root_image_does_not_start_with_run_as_non_root(kube: LocalCluster):
     non_root = {"runAsNonRoot": True}
     kube.apply(pod("root", securityContext=non_root, containers=[container(image="busybox")]))
     kube.apply(pod("with-user", securityContext={**non_root, "runAsUser": 1}, containers=[container(image="busybox")]))
     kube.apply(pod("unknown", securityContext=non_root, containers=[container(image="bitnami/nginx")]))
     kube.advance(5)
-    assert set(read_states(kube).values()) == {"running"}
-    with urllib.request.urlopen(f"{kube.url}/kvcluster/assumptions", timeout=WAIT_S) as response:
-        assumptions = json.load(response)["items"]
-    assert [assumption["pod"] for assumption in assumptions if assumption["outcome"] == "is-not-root"] == ["root"]
+    assert read_states(kube) == {"root": "CreateContainerConfigError", "with-user": "running", "unknown": "running"}
 
 
 @pytest.mark.kube(nodes=1, time="manual", delays="realistic")

@@ -1,0 +1,236 @@
+"""A call of `kube` sees the effects of the calls before it, so no wait passes on the status from before an action."""
+
+import asyncio
+import itertools
+import sys
+
+import pytest
+
+from apiserver import AsyncLocalCluster, LocalCluster
+from apiserver.controllers import ObjectController
+from tests.helpers.waiting import WAIT_S
+
+TEMPLATE = {
+    "metadata": {"labels": {"app": "web"}},
+    "spec": {
+        "containers": [
+            {
+                "name": "main",
+                "image": "app:1",
+                "readinessProbe": {"tcpSocket": {"port": 80}},
+                "resources": {"limits": {"memory": "64Mi"}},
+            }
+        ]
+    },
+}
+WEB = {
+    "apiVersion": "apps/v1",
+    "kind": "Deployment",
+    "metadata": {"name": "web"},
+    "spec": {"selector": {"matchLabels": {"app": "web"}}, "strategy": {"type": "Recreate"}, "template": TEMPLATE},
+}
+BAD_IMAGE = {"spec": {"template": {"spec": {"containers": [{"name": "main", "image": "nosuch:1"}]}}}}
+BAD_WEB = {**WEB, "spec": {**WEB["spec"], "template": {**TEMPLATE, **BAD_IMAGE["spec"]["template"]}}}
+
+
+def cordoned(act):
+    """Leaves no node for a replacement, so that the action breaks the workload for good."""
+
+    def run(kube):
+        kube.node("node-0").cordon()
+        act(kube)
+
+    return run
+
+
+def unready_after(act):
+    """Keeps a container that is started again from becoming ready."""
+
+    def run(kube):
+        kube.pods("app=web").hold(optional=True)
+        act(kube)
+
+    return run
+
+
+ACTIONS = {
+    "crash_loop": lambda kube: kube.pods("app=web").crash_loop(),
+    "out_of_memory": lambda kube: kube.pods("app=web").out_of_memory(),
+    "not_ready": lambda kube: kube.pods("app=web").not_ready(),
+    "use": lambda kube: kube.pods("app=web").use(memory="1Gi"),
+    "run": lambda kube: kube.pods("app=web").run(["false"], optional=True),
+    "evict": cordoned(lambda kube: kube.pods("app=web").evict()),
+    "patch": lambda kube: kube.patch("deployment/web", BAD_IMAGE),
+    "apply": lambda kube: kube.apply(BAD_WEB),
+    "install": lambda kube: kube.install(BAD_WEB),
+    "taint": lambda kube: kube.patch("node/node-0", {"spec": {"taints": [{"key": "broken", "effect": "NoExecute"}]}}),
+    "delete": cordoned(lambda kube: kube.delete("pods", label_selector="app=web")),
+    "delete without waiting": cordoned(lambda kube: kube.delete("pods", label_selector="app=web", wait=False)),
+    "set_status": cordoned(lambda kube: kube.set_status("pods", {"phase": "Failed"}, label_selector="app=web")),
+    "drain": lambda kube: kube.node("node-0").drain(),
+    "pressure": lambda kube: (
+        kube.node("node-0").pressure("pids"),
+        kube.delete("pods", label_selector="app=web", wait=False),
+    ),
+    "reboot": unready_after(lambda kube: kube.node("node-0").reboot(wait=False)),
+    "scale": lambda kube: kube.scale("deployment/web", 0),
+}
+"""`fail` and `remove` of a node are missing, because Kubernetes needs most of a minute to notice them."""
+WAITS = {
+    "condition": lambda kube: kube.wait("deployment/web", "Available", timeout_s=0),
+    "function": lambda kube: kube.wait("deployment/web", lambda web: web["status"].get("readyReplicas"), timeout_s=0),
+    "selector": lambda kube: kube.wait("pods", "Ready", label_selector="app=web", timeout_s=0),
+}
+CLOCKS = ("real", "manual", "auto")
+
+
+def list_cases():
+    for action, wait, clock in itertools.product(ACTIONS, WAITS, CLOCKS):
+        if (action, wait) == ("scale", "condition"):  # a Deployment without replicas is Available
+            continue
+        is_cheap = (wait, clock) == ("function", "real") and action in ("not_ready", "patch", "evict")
+        yield pytest.param(action, wait, clock, marks=[] if is_cheap else [pytest.mark.integration])
+
+
+@pytest.mark.parametrize(("action", "wait", "clock"), list(list_cases()))
+def test_no_wait_passes_on_the_status_from_before_an_action(action, wait, clock):
+    with LocalCluster(time=clock, apply=[WEB]) as kube:
+        WAITS[wait](kube)
+        ACTIONS[action](kube)
+        with pytest.raises(TimeoutError):
+            WAITS[wait](kube)
+
+
+@pytest.mark.parametrize("action", ["crash_loop", "not_ready", "patch", "apply", "taint", "scale"])
+async def test_that_holds_in_the_event_loop_of_the_caller(action):
+    async with AsyncLocalCluster(apply=[WEB]) as kube:
+        await kube.wait("deployment/web", "Available", timeout_s=WAIT_S)
+        await ACTIONS[action](kube)
+        with pytest.raises(TimeoutError):
+            await WAITS["function"](kube)
+
+
+@pytest.mark.integration
+def test_a_late_run_restarts_the_container():
+    with LocalCluster(apply=[WEB]) as kube:
+        kube.pods("app=web").run(["sleep", "600"])
+        (pod,) = kube.list("pods")
+        assert pod["status"]["containerStatuses"][0]["restartCount"] == 1
+
+
+class Restless(ObjectController):
+    resource = "secrets"
+    writes = 0
+
+    def __init__(self, context):
+        super().__init__(context)
+        self.client = context.client
+
+    async def reconcile_object(self, key, secret):
+        Restless.writes += 1
+        await self.client.patch("secrets", "busy", {"stringData": {"count": str(Restless.writes)}}, "default")
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("has_thread", [True, False])
+def test_only_one_call_waits_for_a_cluster_that_never_rests(has_thread):
+    async def count_writes(kube):
+        await kube.apply({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "busy"}})
+        counts = [Restless.writes]
+        for _ in range(4):
+            await kube.get("secret/busy")
+            counts.append(Restless.writes)
+        return [after - before for before, after in itertools.pairwise(counts)]
+
+    async def run():
+        async with (LocalCluster if has_thread else AsyncLocalCluster)(controllers=[Restless]) as kube:
+            return await count_writes(kube.aio if has_thread else kube)
+
+    first, *later = asyncio.run(run())
+    assert min(later) < first / 4
+
+
+# -- the reactions of processes ------------------------------------------------------------------------------------------
+
+OPERATOR = """
+import time
+import pykube
+api = pykube.HTTPClient(pykube.KubeConfig.from_env(), timeout=None)
+for event in pykube.ConfigMap.objects(api).filter(selector="app=blog").watch():
+    data = event.object.obj["data"]
+    if data.get("seen") != data["size"]:
+        time.sleep(0.05)
+        event.object.patch({"data": {"seen": data["size"]}})
+"""
+BLOG = {
+    "apiVersion": "v1",
+    "kind": "ConfigMap",
+    "metadata": {"name": "blog", "labels": {"app": "blog"}},
+    "data": {"size": "1"},
+}
+
+
+def is_small(blog):
+    return blog["data"].get("seen") == "1"
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("clock", CLOCKS)
+def test_a_wait_that_is_true_is_checked_again_after_the_operator_has_reacted(clock):
+    with LocalCluster(time=clock, apply=[BLOG]) as kube, kube.run_operator([sys.executable, "-c", OPERATOR]):
+        kube.wait("configmap/blog", is_small, timeout_s=WAIT_S)
+        with kube.hang(verb="patch", resource="configmaps", user_agent="pykube*") as fault:
+            kube.patch("configmap/blog", {"data": {"size": "3"}})
+            fault.wait(timeout_s=WAIT_S)
+            kube.wait("configmap/blog", is_small, timeout_s=0)
+        kube.wait("configmap/blog", lambda blog: blog["data"]["seen"] == "3", timeout_s=WAIT_S)
+
+        kube.patch("configmap/blog", {"data": {"size": "2"}})
+        with pytest.raises(TimeoutError):
+            kube.wait("configmap/blog", lambda blog: blog["data"]["seen"] == "3", timeout_s=0)
+
+
+# -- deadlines with time="auto" ------------------------------------------------------------------------------------------
+
+JOB = """
+apiVersion: batch/v1
+kind: Job
+metadata: {name: task}
+spec:
+  activeDeadlineSeconds: 300
+  template:
+    spec:
+      restartPolicy: Never
+      containers: [{name: main, image: "app:1", command: ["true"], envFrom: [{secretRef: {name: password}}]}]
+"""
+
+
+@pytest.mark.parametrize("method", ["apply=", "install=", "apply", "install"])
+def test_auto_skips_no_deadline_while_nobody_waits(method):
+    with LocalCluster(time="auto", **({method[:-1]: [JOB]} if method.endswith("=") else {})) as kube:
+        if not method.endswith("="):
+            getattr(kube, method)(JOB)
+        kube.get("job/task")
+        kube.apply({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "password"}})
+        kube.wait("job/task", "Complete")
+
+
+def test_auto_skips_deadlines_for_a_test_that_polls():
+    with LocalCluster(time="auto", apply=[JOB]) as kube:
+        assert any(kube.get("job/task")["status"].get("conditions") for _ in range(500))
+
+
+# -- deletions -----------------------------------------------------------------------------------------------------------
+
+
+def test_deleting_an_object_that_never_existed_is_an_error():
+    with LocalCluster(nodes=0) as kube:
+        kube.apply(BLOG, namespace="kube-public")
+        with pytest.raises(ValueError, match="cannot delete configmap/blog: .* but only in kube-public"):
+            kube.delete("configmap/blog")
+        with pytest.raises(ValueError, match="never had that object.*missing_ok=True"):
+            kube.delete("configmap/other")
+        kube.delete("configmap/other", missing_ok=True)
+        for _ in range(2):
+            kube.delete("configmap/blog", namespace="kube-public")
+        assert kube.get("configmap/blog", namespace="kube-public") is None

@@ -418,8 +418,8 @@ def find_leaving_endpoints(old: api.EndpointSlice, new: api.EndpointSlice | None
         for endpoint in (new.get("endpoints") if new else None) or ()
         if is_endpoint_ready(endpoint) or not (endpoint.get("conditions") or {}).get("terminating")
     }
-    ready = filter(is_endpoint_ready, old.get("endpoints") or ())
-    return [endpoint for endpoint in ready if endpoint["addresses"][0] not in staying]
+    were_ready = filter(is_endpoint_ready, old.get("endpoints") or ())
+    return [endpoint for endpoint in were_ready if endpoint["addresses"][0] not in staying]
 
 
 def _choose_endpoints(candidates: Sequence[Candidate]) -> tuple[Endpoint, ...]:

@@ -96,6 +96,12 @@ def test_each_name_has_its_records(names, name, type, expected):
     assert lookup(names, name, type) == expected
 
 
+def test_a_response_with_srv_records_has_the_addresses_of_their_targets(names):
+    response = names.resolve(dns.message.make_query(f"db.{ZONE}", "SRV"))
+    found = {str(rrset.name): str(rrset[0]) for rrset in response.additional}
+    assert found == {f"db-0.db.{ZONE}.": "10.244.0.2", f"10-244-0-3.db.{ZONE}.": "10.244.0.3"}
+
+
 def test_the_order_of_addresses_differs_between_queries(names):
     first = set()
     for number in range(2):

@@ -112,6 +112,9 @@ async def cluster(shop: Shop) -> AsyncIterator[LocalBackend]:
 
 async def test_requests_are_forwarded_with_their_user(cluster, shop):
     jane = User("jane", "7", ("buyers", "people"), {"example.com/floor": ("3",)})
+    role = {"apiGroup": "rbac.authorization.k8s.io", "kind": "ClusterRole", "name": "cluster-admin"}
+    binding = {"metadata": {"name": "buyers"}, "roleRef": role, "subjects": [{"kind": "Group", "name": "buyers"}]}
+    await cluster.client().create("rbac.authorization.k8s.io/v1/clusterrolebindings", binding)
     client = cluster.client(jane)
     assert (await client.list(ORDERS, "default"))["items"] == [ORDER]
     remote = [each for each in shop.headers if each[0].startswith("x-remote-")]

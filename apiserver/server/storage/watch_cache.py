@@ -734,14 +734,14 @@ class WatchCache:
 
     def flush(self) -> None:
         """Delivers the published events. It runs after each batch of changes, and after a group's batching delay."""
-        if not self.watches.published:
+        if not self.watches.published and not self.watches.waiting:
             return
         loop = asyncio.get_running_loop()
         self.events_sent += self.watches.flush(loop.time())
         next_s = self.watches.next_flush_s()
         if next_s is not None and not self._is_flush_scheduled:
             self._is_flush_scheduled = True
-            loop.call_at(next_s, self._run_scheduled_flush)
+            loop.call_at(max(next_s, loop.time()), self._run_scheduled_flush)
 
     def _run_scheduled_flush(self) -> None:
         self._is_flush_scheduled = False

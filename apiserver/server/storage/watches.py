@@ -12,6 +12,8 @@ that are filed under a value of its object, and against those without terms.
 
 The backlog has the changes that a resumed watch has missed, and then the lines that were queued since it subscribed.
 
+A flush delivers to at most TURN_DELIVERIES watches. For the others the lines *wait*, and each further flush serves some of them.
+
 The watch of a client that reads too slowly is terminated without an error. The client has received whole events without a
 gap, so it can resume from the last one.
 
@@ -21,6 +23,7 @@ Upstream: apiserver/pkg/storage/cacher.
 from __future__ import annotations
 
 import logging
+from collections import deque
 from collections.abc import Callable, Hashable, Iterator, Sequence
 from typing import Any, NamedTuple, Protocol
 
@@ -45,6 +48,11 @@ MIN_BATCH_DELAY_S, MAX_BATCH_DELAY_S = 0.01, 0.05
 A delay below the minimum (under 20 writes) is skipped. The maximum, reached at 100 writes, is the latency that batching
 may add to an event.
 """
+
+TURN_DELIVERIES = 1024
+"""The watches that one flush delivers to. It takes 10 ms, or 40 ms if each has a TLS connection of its own."""
+MAX_JOINED_BYTES = 16 * 1024
+"""The lines of several flushes that wait for one watch are joined up to this size. Larger ones stay shared."""
 
 CHUNK_EVENTS, CHUNK_BYTES = 100, 1024 * 1024
 """The maximum number and size of the events in one chunk of a watch's initial events, or of its backlog.
@@ -182,6 +190,7 @@ class Subscriber:
         "after",
         "is_first",
         "deliver",
+        "waiting",
         "_missed",
         "_is_missed_first",
         "_queue",
@@ -206,6 +215,8 @@ class Subscriber:
         self.is_first = is_first and not missed
         """Whether the next line of the group is the first line of this watch."""
         self.deliver: Deliver = self._enqueue
+        self.waiting: list[EncodedLines] | None = None
+        """The lines that a flush has left for a later turn. No other line may overtake them."""
         # The missed events are encoded only when the client is ready for them, so they do not count against the queue.
         self._missed = list(reversed(missed))
         self._is_missed_first = is_first
@@ -224,6 +235,22 @@ class Subscriber:
             return False
         self._queue.append(lines)
         return True
+
+    def send_waiting(self) -> None:
+        """Delivers the lines that wait for a later turn, if there are any."""
+        waiting, self.waiting = self.waiting, None
+        if not waiting:
+            return
+        if len(waiting) > 1 and not waiting[0].shared and sum(len(lines.data) for lines in waiting) <= MAX_JOINED_BYTES:
+            data = b"".join([lines.data for lines in waiting])
+            waiting = [EncodedLines(waiting[-1].revision, data, sum(lines.count for lines in waiting))]
+        if not all(map(self.deliver, waiting)):
+            self.group.drop(self)
+
+    def flush(self) -> None:
+        """Delivers all lines that were published for this watch."""
+        self.group.flush()
+        self.send_waiting()
 
     def send_backlog(self, deliver: Deliver) -> bool:
         """Delivers the next chunk of the backlog. Returns whether the backlog is empty now."""
@@ -272,6 +299,7 @@ class Subscriber:
         """Terminates a watch that cannot be sent its next event. A later event would hide the gap from the client."""
         self._missed.clear()
         self._queue.clear()
+        self.waiting = None
         self.group.remove(self)
         self.terminate(error)
 
@@ -288,7 +316,8 @@ class Subscriber:
             self.deliver, self._on_close = deliver, on_close
 
     def terminate(self, error: StatusError | None = None) -> None:
-        """Terminates the watch. It is idempotent."""
+        """Terminates the watch, after the lines that wait. It is idempotent."""
+        self.send_waiting()
         if not self._is_closed:
             self._is_closed = True
             self._error = error
@@ -347,6 +376,7 @@ class WatchGroup:
         "_pending",
         "_revision",
         "_on_drop",
+        "_waiting",
     )
 
     def __init__(
@@ -356,6 +386,7 @@ class WatchGroup:
         render: Render | SharedRender,
         term: Term | None,
         on_drop: Callable[[], None],
+        waiting: deque[Subscriber],
     ) -> None:
         self.key = key
         self.accepts = accepts
@@ -366,6 +397,7 @@ class WatchGroup:
         self.delay_s = 0.0
         self.next_flush_s = 0.0
         self._on_drop = on_drop
+        self._waiting = waiting
         self._pending: list[bytes | SharedEvent] = []
         self._revision = 0
 
@@ -392,15 +424,18 @@ class WatchGroup:
                     self.drop(subscriber)
         return True
 
-    def flush(self) -> int:
-        """Delivers the published lines. Returns their number, summed over all members."""
+    def flush(self, max_deliveries: int = TURN_DELIVERIES) -> int:
+        """Delivers the published lines, or makes them wait. Returns their number, summed over all members."""
         pending = self._pending
         if not pending:
             return 0
         lines = join_lines(self._revision, pending)
         pending.clear()
-        for subscriber in [member for member in self.members if not member.deliver(lines)]:
-            self.drop(subscriber)
+        if self._waiting or len(self.members) > max_deliveries:
+            self._deliver_in_turns(lines, max_deliveries)
+        else:
+            for subscriber in [member for member in self.members if not member.deliver(lines)]:
+                self.drop(subscriber)
         for subscriber in [
             newcomer for newcomer in self.newcomers if not newcomer.is_first and newcomer.after <= lines.revision
         ]:
@@ -408,6 +443,18 @@ class WatchGroup:
             self.members[subscriber] = None
         self.delay_s = batching_delay_s(len(self.members), lines.shared_writes)
         return lines.count * len(self.members)
+
+    def _deliver_in_turns(self, lines: EncodedLines, max_deliveries: int) -> None:
+        for member in list(self.members):
+            if member.waiting is not None:
+                member.waiting.append(lines)
+            elif max_deliveries <= 0:
+                member.waiting = [lines]
+                self._waiting.append(member)
+            else:
+                max_deliveries -= 1
+                if not member.deliver(lines):
+                    self.drop(member)
 
     def drop(self, subscriber: Subscriber) -> None:
         """Closes a watch whose client is too slow."""
@@ -436,6 +483,8 @@ class WatchGroups:
         self._by_indexer: dict[Hashable, _FiledGroups] = {}
         self.published: dict[WatchGroup, None] = {}
         """The groups with lines that `flush` has to deliver."""
+        self.waiting: deque[Subscriber] = deque()
+        """The watches whose lines wait for a later flush, the oldest first."""
         self.dropped = 0
         """The number of watches that were closed because their client was too slow."""
 
@@ -454,7 +503,7 @@ class WatchGroups:
         if group is None:
             # Of 2,000 selectors `app=web,instance=…`, only the first is filed under `app=web`, which every pod may have.
             term = min(terms, key=self._count_filed, default=None)
-            group = self._groups[key] = WatchGroup(key, accepts, render, term, self._count_drop)
+            group = self._groups[key] = WatchGroup(key, accepts, render, term, self._count_drop, self.waiting)
             if term is None:
                 self._without_term[group] = None
             else:
@@ -515,19 +564,29 @@ class WatchGroups:
 
         Returns the number of delivered lines, summed over all watches.
         """
+        # Half of the deliveries are kept for new lines, so that a small group does not wait behind a large one.
+        served_count = min(len(self.waiting), TURN_DELIVERIES // 2 if self.published else TURN_DELIVERIES)
+        for _ in range(served_count):
+            subscriber = self.waiting.popleft()
+            subscriber.send_waiting()
+            self.remove_if_empty(subscriber.group)
+        left = TURN_DELIVERIES - served_count
         count = 0
         published, self.published = self.published, {}
         for group in published:
             if group.next_flush_s > now_s:
                 self.published[group] = None
                 continue
-            count += group.flush()
+            count += group.flush(left)
+            left -= len(group.members)
             group.next_flush_s = now_s + group.delay_s
             self.remove_if_empty(group)
         return count
 
     def next_flush_s(self) -> float | None:
-        """Returns the time when the first delayed group is due, or None if there is none."""
+        """Returns the time when the first delayed group is due, or None if there is none. Lines that wait are due at once."""
+        if self.waiting:
+            return 0.0
         return min((group.next_flush_s for group in self.published), default=None)
 
     def terminate_all(self, error: StatusError | None = None) -> None:
@@ -542,6 +601,7 @@ class WatchGroups:
                 subscriber.terminate(error)
             group.members.clear()
             group.newcomers.clear()
+        self.waiting.clear()
 
     def count(self) -> int:
         """Returns the number of watches, without the server's own subscribers."""

@@ -35,6 +35,7 @@ from apiserver.server.http.transport.channels import Channel, Fields
 from apiserver.server.http.transport.parsing import Headers, ParsedUrl, read_url
 from apiserver.server.http.transport.uploads import BodyReader
 from apiserver.server.storage import EncodedLines
+from kvcluster.support.concurrency.turn_budget import TurnBudget
 
 STALLED_S = REQUEST_TIMEOUT_S
 """The interval at which the server checks that the client of a live stream is reading."""
@@ -58,6 +59,10 @@ GZIP_BYTES = 128 * 1024
 """Upstream's defaultGzipThresholdBytes. A smaller response is never compressed."""
 MAX_AUDIT_ID = 64
 """Upstream's maxAuditIDLength. A longer Audit-ID of a client is replaced by a generated one."""
+TURN_FRAMES = 256
+"""The HTTP/2 frames of all connections in one turn of the event loop: about 15 ms, if each begins a request."""
+TURN_WATCHES = 32
+"""The watches that begin in one turn, in about 5 ms. No limit on requests in flight applies to them, so further ones wait."""
 SERVER = "kvcluster"
 _CONTROLS = re.compile(r"[\x00-\x1f\x7f]")
 
@@ -70,6 +75,10 @@ class RequestHead(NamedTuple):
     headers: Headers
 
 
+def _call_soon(callback: Callable[[], None]) -> None:
+    asyncio.get_running_loop().call_soon(callback)
+
+
 class ServerState:
     """State shared by the exchanges of one server.
 
@@ -79,6 +88,8 @@ class ServerState:
     Attributes:
         switch: Passes requests to the pipeline.
         uploads: The reader of request bodies.
+        input_budget: Counts the frames of HTTP/2, and the streams of lost connections.
+        watch_budget: Counts the watches that begin.
         is_stopping: Whether the server accepts no further requests.
         date: The current value of the Date header.
     """
@@ -86,6 +97,8 @@ class ServerState:
     def __init__(self, switch: PipelineSwitch, limit_buffers: Callable[[], None]) -> None:
         self.switch = switch
         self.uploads = BodyReader()
+        self.input_budget = TurnBudget(TURN_FRAMES, _call_soon)
+        self.watch_budget = TurnBudget(TURN_WATCHES, _call_soon)
         self.is_stopping = False
         self.date = ""
         self._audit_prefix, self._audit_number = str(uuid4())[:24], 0
@@ -199,7 +212,10 @@ class Exchange:
         self._channel.expires_s = limit.expires_s
         try:
             with limit:
-                response = await self._shared.switch.handle(self._read(url))
+                request = self._read(url)
+                if request.info.verb == "watch":
+                    await self._shared.watch_budget.take(1)
+                response = await self._shared.switch.handle(request)
                 if len(response.body) + len(response.rest) > GZIP_BYTES and self._head.headers.accepts_gzip:
                     response = await _compress(response)
                 return response

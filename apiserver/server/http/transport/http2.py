@@ -5,6 +5,8 @@
 All output of one turn of the event loop is one write, so the events for many watches of a client share TLS records. Only an
 event for all of its streams is written earlier (EARLY_WRITE_PIECES).
 
+All connections share a budget for the input of a turn. One that has asked for a Lease waits for less than the others.
+
 A connection's memory is bounded by its number of streams. The body of a request gets no window beyond STREAM_WINDOW_BYTES
 until the pipeline reads it, and is discarded once the response begins. uploads.py limits the bodies of all connections.
 
@@ -81,6 +83,8 @@ MAX_COUNTED_WINDOW_BYTES = WATCH_BUFFER_BYTES - 512 * 1024
 client-go has a window of 4 MiB. So its watch ends after 4.5 MiB that it has not read; on kube-apiserver 1.34.3, it ended
 after 4.6 MB.
 """
+
+LEASES_PATH = "/apis/coordination.k8s.io/"
 
 _CONTINUE = encode_block([(b":status", b"100")])
 _PSEUDO_HEADERS = (b":method", b":path", b":scheme", b":authority")
@@ -202,6 +206,9 @@ class Http2Connection(asyncio.Protocol):
         """Whether a stream has written a large chunk in this turn of the event loop."""
         self._turn = asyncio.Lock()
         self._is_socket_full = False
+        self._waiting_input: bytes | None = None
+        """What was read and waits for a later turn, or None if the connection does not wait."""
+        self._uses_leases = False
         self._silences = 0
         """The number of injected faults that keep the connection from reading and writing."""
         self._busy_s = self._loop.time()
@@ -236,20 +243,33 @@ class Http2Connection(asyncio.Protocol):
         transport = self.transport
         if transport is None or transport.is_closing():
             return
+        budget = self.shared.input_budget
+        if self._waiting_input is not None:
+            self._waiting_input += data
+            return
+        if budget.left <= 0:
+            self._wait(transport, data)
+            return
         self.http2.receive(data)
+        budget.spend(self.http2.handled_count)
         if self.http2.is_closed:
             self.close()
         elif self.http2.handled_count > 2 * FRAMES_PER_TURN:
             transport.pause_reading()
             self._loop.call_later(self.http2.handled_count * PAUSE_PER_FRAME_S, self._continue_reading)
         elif self.http2.has_more:
-            transport.pause_reading()
-            self._loop.call_soon(self._continue_reading)
+            self._wait(transport, b"")
+
+    def _wait(self, transport: asyncio.Transport, data: bytes) -> None:
+        self._waiting_input = data
+        transport.pause_reading()
+        self.shared.input_budget.wait(self._continue_reading, is_small=self._uses_leases)
 
     def _continue_reading(self) -> None:
         if self.transport is not None and not self.transport.is_closing() and not self._silences:
+            data, self._waiting_input = self._waiting_input or b"", None
             self.transport.resume_reading()
-            self.data_received(b"")
+            self.data_received(data)
 
     def _schedule_flush(self) -> None:
         if not self.is_flush_scheduled:
@@ -297,6 +317,15 @@ class Http2Connection(asyncio.Protocol):
     def connection_lost(self, error: Exception | None) -> None:
         self.transport = None
         self.http2.is_closed = True
+        self._release()
+
+    def _release(self) -> None:
+        """Cancels the streams of a lost connection within the budget, because thousands may be lost at once."""
+        budget = self.shared.input_budget
+        if budget.left <= 0:
+            budget.wait(self._release, is_small=False)
+            return
+        budget.spend(1 + len(self.http2.streams))
         self._cancel_streams()
         self._connections.pop(self, None)
         self._report_closed()
@@ -307,7 +336,7 @@ class Http2Connection(asyncio.Protocol):
             channel.cancel()
 
     def _report_closed(self) -> None:
-        if self.transport is None and not self._tasks and not self.closed.done():
+        if self not in self._connections and not self._tasks and not self.closed.done():
             self.http2.break_cycles()
             self.closed.set_result(None)
 
@@ -365,6 +394,8 @@ class Http2Connection(asyncio.Protocol):
             http2.fail_stream(stream, frames.PROTOCOL_ERROR)
         else:
             http2.hold(stream)  # a client that is not authorized gets no more window
+            if headers.head.path.startswith(LEASES_PATH):
+                self._uses_leases = True
             channel = Http2Channel(self, stream)
             channel.missing_body_bytes = headers.content_length
             channel.task = self._tasks.start(self._serve(channel, headers), "HTTP/2 request")

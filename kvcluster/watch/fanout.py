@@ -28,7 +28,7 @@ from kvcluster.watch.subscription import EventReceiver, Subscription, WatcherGro
 
 DELIVERY_COST: Final = 2 * RECORD_COST
 """The cost of calling a receiver, which includes a share of the write to its socket. A turn makes at most 4,096 such calls."""
-MATCH_COST: Final = RECORD_COST // 8
+MATCH_COST: Final = RECORD_COST // 2
 """The cost of noting that an event matches a group, or of sorting a watcher."""
 MAX_MATCHES: Final = 1_000_000
 """A batch ends with the revision at which it has this many pairs of an event and a group, which bounds its memory."""

@@ -3,6 +3,7 @@
 from benchmarks.cases import (
     catch_up,
     compiled,
+    crowds,
     features_apiserver,
     features_clients,
     features_fixtures,
@@ -36,6 +37,7 @@ CASES = (
     replication.CASE,
     memory.CASE,
     large_store.CASE,
+    *crowds.CASES,
     transports.CASE,
     features_store.CASE,
     *kubernetes.CASES,

@@ -324,6 +324,8 @@ class Runtime(Protocol):
     """
 
     on_change: Callable[[str], None]
+    uses_sandbox: bool
+    """Whether its containers are those of apiserver/sandbox, in which every user is the one who runs the node."""
 
     async def version(self) -> tuple[str, str]:
         """Returns the runtime's name and version, such as ("containerd", "1.6.20")."""

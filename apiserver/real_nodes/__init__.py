@@ -5,8 +5,6 @@ apiserver/applications.py. The pod lifecycle, which real nodes share with simula
 
 nodes           runs the nodes of a cluster, with their network, Services and volumes
 node_host       opens the pod network and the container runtimes; runs one container without a cluster
-node_files      the file system of one node, for hostPath volumes and device drivers
-standard_files  the content of the files that every node has, such as /etc/hosts
 host_check      checks that the host can run a container runtime
 kubelet/        the kubelet of one node
 runtimes/       the container runtimes, and the namespaces in which their pods run

@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
@@ -47,14 +47,19 @@ class HomeView(NamedTuple):
     sealed: dict[str, list[str]]
 
 
-def inspect_home() -> HomeView:
-    """Returns the view of HOME, and of the account's own home."""
+def inspect_home(programs: Iterable[str] = (), paths: Iterable[str] = ()) -> HomeView:
+    """Returns the view of HOME, and of the account's own home.
+
+    Args:
+        programs: Directories that stay visible like those on the PATH.
+        paths: Further files and directories that stay visible.
+    """
     import pwd  # noqa: PLC0415 - Unix only
 
     named = [os.environ.get("HOME", "")]
     with suppress(KeyError):
         named.append(pwd.getpwuid(os.geteuid()).pw_dir)
-    needed = _list_needed_dirs()
+    needed = [*_list_needed_dirs(programs), *map(Path, paths)]
     homes = dict.fromkeys(_resolve(home) for home in named if os.path.isabs(home))
     listings: dict[Path, list[Path]] = {}
     hidden = dict.fromkeys(path for home in homes for path in _find_hidden(home, needed, listings))
@@ -66,12 +71,12 @@ def inspect_home() -> HomeView:
     return HomeView(list(map(str, hidden)), sealed)
 
 
-def _list_needed_dirs() -> list[Path]:
+def _list_needed_dirs(programs: Iterable[str]) -> list[Path]:
     """Returns the working directory, and the directories on the PATH with their environments of Python."""
     needed = []
     with suppress(FileNotFoundError):  # the user has deleted it
         needed.append(Path.cwd())
-    for directory in map(Path, filter(os.path.isabs, os.get_exec_path())):
+    for directory in map(Path, filter(os.path.isabs, [*os.get_exec_path(), *programs])):
         needed.append(directory)
         if any(os.path.exists(directory.parent / mark) for mark in _ENVIRONMENT_MARKS):
             # Its programs need the packages beside them, and the installation that the environment was made from.
@@ -105,8 +110,10 @@ def _find_hidden(home: Path, needed: Collection[Path], listings: dict[Path, list
     for token in (home / name for name in TOKEN_PATHS):
         if os.path.exists(token):
             yield _resolve(token)
-        if (directory := _resolve(token.parent)) not in public:
-            _list_entries(directory, listings)  # this seals it, because a login may create the token later
+        # A login may create the token later, and also the directories above it. So the nearest that exists is sealed.
+        directory = _resolve(next(filter(os.path.isdir, token.parents)))
+        if directory not in public:
+            _list_entries(directory, listings)
 
 
 def _resolve(path: str | Path) -> Path:

@@ -14,7 +14,7 @@ import os
 import signal
 import sys
 import termios
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from itertools import chain
 from typing import NamedTuple, NoReturn
 
@@ -23,6 +23,9 @@ from apiserver.sandbox.owners import ignore_chown_to_unmapped_users
 from apiserver.sandbox.rootfs import Volume, change_root
 from apiserver.sandbox.seccomp import join_new_keyring
 from apiserver.sandbox.terminal import send_terminal
+
+Execute = Callable[[str, list[str], dict[str, str]], object]
+"""Gets the path of an executable, its arguments and its environment."""
 
 
 class ProcessSpec(NamedTuple):
@@ -38,6 +41,9 @@ class ProcessSpec(NamedTuple):
         oom_score: See ContainerConfig. An unprivileged user can only raise it.
         hidden: Paths that the process cannot read, except in volumes; see `private_paths` and `inspect_home`.
         sealed: The directories of which the process sees only these entries, and its volumes.
+        layered: The directories that exist and take changes; see `change_root`.
+        has_own_processes: Whether the process is in a PID namespace of its own or of its pod.
+        has_one_user: Makes its user the only one even if the caller is root, so that no file gets another owner.
     """
 
     command: list[str]
@@ -52,6 +58,9 @@ class ProcessSpec(NamedTuple):
     oom_score: int = 0
     hidden: Sequence[str] = ()
     sealed: Mapping[str, Sequence[str]] = frozendict()
+    layered: Sequence[str] = ()
+    has_own_processes: bool = True
+    has_one_user: bool = False
 
     def encode(self) -> bytes:
         return json.dumps(self, default=dict).encode()
@@ -88,13 +97,16 @@ class AllowedPaths(NamedTuple):
         return *self.writable, *self.readable
 
 
-def run(streams: LaunchFds, namespaces: dict[int, int], allowed: AllowedPaths | None = None) -> NoReturn:
+def run(
+    streams: LaunchFds, namespaces: dict[int, int], allowed: AllowedPaths | None = None, execute: Execute = os.execve
+) -> NoReturn:
     """Executes the ProcessSpec that `streams.spec` contains, in this process.
 
     Args:
         streams: The descriptors of the process.
         namespaces: The namespaces to enter first, as descriptors by kind.
         allowed: The files that the command may use. None means no restriction.
+        execute: The last step, which does not return.
     """
     try:
         with open(streams.spec, "rb") as file:
@@ -110,7 +122,15 @@ def run(streams: LaunchFds, namespaces: dict[int, int], allowed: AllowedPaths | 
         for kinds, descriptor in namespaces.items():
             os.setns(descriptor, kinds)
         if spec.volumes is not None:
-            change_root(spec.volumes, dict(spec.files), spec.hidden, spec.sealed, read_only=spec.read_only)
+            change_root(
+                spec.volumes,
+                dict(spec.files),
+                spec.hidden,
+                spec.sealed,
+                read_only=spec.read_only,
+                layered=spec.layered,
+                has_own_processes=spec.has_own_processes,
+            )
         if spec.terminal:
             _set_up_terminal()
         if namespaces:
@@ -124,14 +144,15 @@ def run(streams: LaunchFds, namespaces: dict[int, int], allowed: AllowedPaths | 
             )
             for descriptor in allowed.opened:
                 os.close(descriptor)
-        if spec.user or spec.group:
+        is_other_user = (spec.user, spec.group) != (os.getuid(), os.getgid())
+        if spec.has_one_user or (namespaces and is_other_user):
             kernel.unshare_as(spec.user, spec.group)
         if namespaces:
             ignore_chown_to_unmapped_users()
         with contextlib.suppress(OSError):
             os.makedirs(spec.directory, exist_ok=True)
         os.chdir(spec.directory)
-        os.execve(_find_executable(spec.command[0], spec.env.get("PATH", os.defpath)), spec.command, spec.env)
+        execute(_find_executable(spec.command[0], spec.env.get("PATH", os.defpath)), spec.command, spec.env)
     except BaseException as error:
         if isinstance(error, OSError):
             details = [error.errno, error.strerror, os.fsdecode(error.filename or "")]
@@ -139,6 +160,12 @@ def run(streams: LaunchFds, namespaces: dict[int, int], allowed: AllowedPaths | 
             details = [errno.EINVAL, str(error), ""]
         os.write(streams.error_pipe, json.dumps(details).encode())
     os._exit(128)
+
+
+def decode_start_error(problem: bytes) -> OSError:
+    """Returns the error that a process has written to its `error_pipe`."""
+    number, message, name = json.loads(problem)
+    return OSError(number, message, name)
 
 
 def _open_all_but(hidden: Sequence[str], directory: str = "/") -> Iterator[int]:

@@ -26,13 +26,18 @@ from typing import NamedTuple
 
 from apiserver.sandbox import kernel
 from apiserver.sandbox.masked_paths import READ_ONLY_PATHS
-from apiserver.sandbox.safe_open import open_beneath, path_of
+from apiserver.sandbox.safe_open import make_dir, open_beneath, path_of
 
 MEMORY_VOLUME = "memory-volume"
 """The mount source of the node's tmpfs volumes, which distinguishes them from the host's mounts."""
-_HOST_ROOT, _LAYERS = "/.host", "/.layers"
+HOST_ROOT = "/.host"
+"""Where a container finds the host's files read-only, also those that its volumes cover."""
+_LAYERS = "/.layers"
 _NEW_DIR, _NEW_FILE = _LAYERS + "/new-directory", _LAYERS + "/new-file"
 """The staging mount points for volumes, which no other workload can reach."""
+OVERLAY = "overlay"
+"""The mount source of the overlays."""
+_COPY_BYTES = 1024 * 1024
 _NEW = ("dev", "proc", "run", "sys")
 _DEVICES = ("null", "zero", "full", "random", "urandom", "tty")
 _SYSTEM = (
@@ -67,12 +72,14 @@ class Volume(NamedTuple):
     """A host file or directory (`source`) and its path in the container (`target`). Both are absolute.
 
     `sub_path` is a path in the source. Other containers may replace it, so symlinks in it are not followed.
+    With `is_copy`, what the container changes there goes to its layer, and not to the source.
     """
 
     source: str
     target: str
     read_only: bool = False
     sub_path: str = ""
+    is_copy: bool = False
 
 
 def change_root(
@@ -82,8 +89,10 @@ def change_root(
     sealed: Mapping[str, Sequence[str]] = frozendict(),
     *,
     read_only: bool = False,
+    layered: Sequence[str] = (),
+    has_own_processes: bool = True,
 ) -> None:
-    """Builds the container's root file system and pivots into it. The process needs its own PID namespace, for /proc.
+    """Builds the container's root file system and pivots into it.
 
     Args:
         volumes: The volumes to mount.
@@ -91,14 +100,17 @@ def change_root(
         hidden: Host paths that are visible only in volumes. They need not exist.
         sealed: The host directories that show only these entries, and the volumes in them.
         read_only: Limits writes to the volumes and /dev.
+        layered: Directories that exist and take changes, on whatever file system the host has them, like the home directory.
+        has_own_processes: Whether the process has its own PID namespace. Otherwise it gets the host's /proc.
     """
     for volume in volumes:
         _check_permission(volume.source)
     volumes = [
         Volume(
-            f"{_HOST_ROOT}{os.path.realpath(v.source)}/{v.sub_path}".rstrip("/"),
+            f"{HOST_ROOT}{os.path.realpath(v.source)}/{v.sub_path}".rstrip("/"),
             os.path.realpath(v.target),
             v.read_only,
+            is_copy=v.is_copy,
         )
         for v in volumes
     ]
@@ -108,43 +120,54 @@ def change_root(
     mounts = sorted([*file_volumes, *volumes], key=lambda volume: volume.target)
     home = os.path.realpath(os.environ.get("HOME", "/"))
     hidden = [*dict.fromkeys(map(os.path.realpath, hidden))]
-    _start_new_root()
+    layered = [*map(os.path.realpath, layered)]
+    _start_new_root(has_own_processes=has_own_processes)
     for file, content in zip(file_volumes, files.values(), strict=True):
         with open(file.source, "w") as written:
             written.write(content)
     mounted = {
-        mount.path.removeprefix(_HOST_ROOT)
+        mount.path.removeprefix(HOST_ROOT)
         for mount in kernel.read_mounts()
-        if mount.path.startswith(_HOST_ROOT + "/") and mount.source != MEMORY_VOLUME
+        if mount.path.startswith(HOST_ROOT + "/") and mount.source != MEMORY_VOLUME
     }
-    view = _HostView(mounted, home, mounts)
-    for name in os.listdir(_HOST_ROOT):
+    view = _HostView(mounted, home, layered, mounts)
+    for name in os.listdir(HOST_ROOT):
         if name not in _NEW:
             view.expose("/" + name)
     for path in hidden:
         if not view.try_delete(path):
             _mask_path(path, path)
     for volume in mounts:
-        _mount(volume)
+        _mount(_copy(volume) if volume.is_copy else volume)
     _protect_host(view)
     for path in hidden:
-        if os.path.lexists(_HOST_ROOT + path):
-            _mask_path(path, _HOST_ROOT + path)
+        if os.path.lexists(HOST_ROOT + path):
+            _mask_path(path, HOST_ROOT + path)
     if read_only:  # before the bind mounts of `_seal`, which inherit that
-        for path in (*view.overlays, *(file.target for file in file_volumes)):
-            kernel.make_read_only(path, 0)
+        copies = [volume for volume in mounts if volume.is_copy]
+        for path in (*view.overlays, *(volume.target for volume in (*file_volumes, *copies))):
+            if not os.statvfs(path).f_flag & os.ST_RDONLY:
+                kernel.make_read_only(path, 0)
     for path in sorted(sealed, reverse=True):  # inner directories first
         if not any((path + "/").startswith(volume.target + "/") for volume in mounts):
             below = [
                 volume.target.removeprefix(path + "/") for volume in mounts if volume.target.startswith(path + "/")
             ]
             _seal(path, {*sealed[path], *(target.partition("/")[0] for target in below)}, read_only=read_only)
-        _seal(_HOST_ROOT + path, sealed[path], read_only=False)
-    kernel.make_tree_read_only(_HOST_ROOT, kernel.MS_NODEV)
+        _seal(HOST_ROOT + path, sealed[path], read_only=False)
+    kernel.make_tree_read_only(HOST_ROOT, kernel.MS_NODEV)
     kernel.detach(_LAYERS)  # existing mounts of its contents remain
     os.rmdir(_LAYERS)
     if read_only:
         kernel.make_read_only("/", 0)
+
+
+def mount_memory(directory: str, options: str, sub_path: str) -> str:
+    """Mounts a tmpfs, unless already mounted. Creates `sub_path` in it, and returns the resolved sub-path."""
+    root = os.path.realpath(directory)
+    if not os.path.ismount(root):
+        kernel.mount(MEMORY_VOLUME, root, "tmpfs", options=options)
+    return make_dir(root, sub_path)
 
 
 def _check_permission(path: str) -> None:
@@ -154,27 +177,30 @@ def _check_permission(path: str) -> None:
         raise PermissionError(errno.EACCES, os.strerror(errno.EACCES), path)
 
 
-def _start_new_root() -> None:
-    """Creates an empty root directory. The host's files are at _HOST_ROOT from now on.
+def _start_new_root(*, has_own_processes: bool) -> None:
+    """Creates an empty root directory. The host's files are at HOST_ROOT from now on.
 
     One tmpfs contains everything that the container writes, so that it can be measured.
     """
     os.unshare(os.CLONE_NEWNS)
     kernel.mount("container", "/tmp", "tmpfs", options="mode=755")
-    for directory in ("/tmp/root", "/tmp/root" + _HOST_ROOT, "/tmp/root" + _LAYERS, "/tmp/dev"):
+    for directory in ("/tmp/root", "/tmp/root" + HOST_ROOT, "/tmp/root" + _LAYERS, "/tmp/dev"):
         os.mkdir(directory)
     kernel.mount("/tmp/root", "/tmp/root", flags=kernel.MS_BIND)
-    kernel.pivot_root("/tmp/root", _HOST_ROOT)
-    kernel.mount(_HOST_ROOT + "/tmp", _LAYERS, flags=kernel.MS_MOVE)
+    kernel.pivot_root("/tmp/root", HOST_ROOT)
+    kernel.mount(HOST_ROOT + "/tmp", _LAYERS, flags=kernel.MS_MOVE)
     os.mkdir(_NEW_DIR)
     os.mknod(_NEW_FILE)
-    _make_new_dirs()
+    _make_new_dirs(has_own_processes=has_own_processes)
 
 
-def _make_new_dirs() -> None:
+def _make_new_dirs(*, has_own_processes: bool) -> None:
     for name in _NEW:
         os.mkdir("/" + name)
-    kernel.mount("proc", "/proc", "proc")
+    if has_own_processes:
+        kernel.mount("proc", "/proc", "proc")
+    else:
+        kernel.mount(HOST_ROOT + "/proc", "/proc", flags=kernel.MS_BIND | kernel.MS_REC)
     kernel.mount(_LAYERS + "/dev", "/dev", flags=kernel.MS_BIND)
     for name in ("dev/shm", "run/lock"):
         os.mkdir("/" + name)
@@ -184,32 +210,34 @@ def _make_new_dirs() -> None:
     kernel.mount("terminals", "/dev/pts", "devpts", options="newinstance,ptmxmode=0666,mode=620")
     os.symlink("pts/ptmx", "/dev/ptmx")
     for name in _DEVICES:
-        _mount(Volume(f"{_HOST_ROOT}/dev/{name}", f"/dev/{name}"))
+        _mount(Volume(f"{HOST_ROOT}/dev/{name}", f"/dev/{name}"))
     for name, target in (("fd", ""), ("stdin", "/0"), ("stdout", "/1"), ("stderr", "/2")):
         os.symlink("/proc/self/fd" + target, "/dev/" + name)
     for path in filter(os.path.exists, READ_ONLY_PATHS):
         _mount(Volume(path, path, read_only=True))
-    _mount(Volume(_HOST_ROOT + "/sys", "/sys", read_only=True))
+    _mount(Volume(HOST_ROOT + "/sys", "/sys", read_only=True))
 
 
 def _protect_host(view: _HostView) -> None:
-    """Covers paths under _HOST_ROOT: the container's private directories replace the host's, and sockets are masked."""
+    """Covers paths under HOST_ROOT: the container's private directories replace the host's, and sockets are masked."""
     # A mount on a socket would keep its file system in use when the host unmounts it.
     sockets = {*view.hidden, *(path for path in _find_sockets() if view.stays_mounted(path) and _is_socket(path))}
     own = (*view.overlays, "/dev", "/proc", "/run")
     for path in own:
+        # The kernel refuses to uncover what a container runtime has masked in the host's /proc.
+        flags = kernel.MS_BIND | (kernel.MS_REC if path == "/proc" else 0)
         with suppress(FileNotFoundError):  # the host has just deleted it
-            kernel.mount(path, _HOST_ROOT + path, flags=kernel.MS_BIND)
+            kernel.mount(path, HOST_ROOT + path, flags=flags)
     below_own = tuple(path + "/" for path in own)
     for path in sockets:
         if not path.startswith(below_own):
             with suppress(FileNotFoundError, NotADirectoryError, PermissionError):  # workloads cannot reach it either
-                kernel.mount("/dev/null", _HOST_ROOT + path, flags=kernel.MS_BIND)
+                kernel.mount("/dev/null", HOST_ROOT + path, flags=kernel.MS_BIND)
 
 
 def _mask_path(path: str, shown: str) -> None:
     """Masks a private path with an empty file or directory. `shown` is where the container sees it."""
-    if os.path.realpath(shown) != shown:  # it is behind a symlink into _HOST_ROOT, and is masked there
+    if os.path.realpath(shown) != shown:  # it is behind a symlink into HOST_ROOT, and is masked there
         return
     with suppress(FileNotFoundError, NotADirectoryError, PermissionError):  # workloads cannot reach it either
         source = "/dev/null"
@@ -223,7 +251,7 @@ def _mask_path(path: str, shown: str) -> None:
 
 def _seal(directory: str, names: Collection[str], *, read_only: bool) -> None:
     """Covers a directory with a new one that has only these of its entries. An overlay would show what the host adds later."""
-    if os.path.realpath(directory) != directory:  # it is behind a symlink into _HOST_ROOT, and is sealed there
+    if os.path.realpath(directory) != directory:  # it is behind a symlink into HOST_ROOT, and is sealed there
         return
     try:
         entries = [entry for entry in os.scandir(directory) if entry.name in names]
@@ -258,8 +286,8 @@ def _find_sockets() -> set[str]:
     tables: set[int] = set()
     paths: set[str] = set()
     with suppress(OSError):
-        for process in filter(str.isdigit, os.listdir(_HOST_ROOT + "/proc")):
-            table = f"{_HOST_ROOT}/proc/{process}/net/unix"
+        for process in filter(str.isdigit, os.listdir(HOST_ROOT + "/proc")):
+            table = f"{HOST_ROOT}/proc/{process}/net/unix"
             with suppress(OSError):  # it has exited, or /proc hides the processes of other users
                 if (inode := os.stat(table).st_ino) not in tables:
                     with open(table, errors="surrogateescape") as file:
@@ -271,8 +299,44 @@ def _find_sockets() -> set[str]:
 def _is_socket(path: str) -> bool:
     """Whether the host has a socket at a path. A container may have bound that path in its own file system."""
     try:
-        return stat.S_ISSOCK(os.stat(_HOST_ROOT + path).st_mode)
+        return stat.S_ISSOCK(os.stat(HOST_ROOT + path).st_mode)
     except OSError:
+        return False
+
+
+def _copy(volume: Volume) -> Volume:
+    """Returns a volume with the same content in the layer. Without overlays, a directory is read-only instead."""
+    directory = _make_layer()
+    copy = directory + "/copy"
+    if not os.path.isdir(volume.source):
+        with open(volume.source, "rb") as source, open(copy, "wb") as written:
+            while chunk := source.read(_COPY_BYTES):
+                written.write(chunk)
+        os.chmod(copy, os.stat(volume.source).st_mode & 0o777)
+    elif not _mount_overlay(directory, volume.source, copy):
+        return volume._replace(read_only=True)
+    return volume._replace(source=copy)
+
+
+def _make_layer() -> str:
+    """Returns a new directory with what an overlay needs."""
+    directory = f"{_LAYERS}/{len(os.listdir(_LAYERS))}"
+    for name in ("upper", "work"):
+        os.makedirs(f"{directory}/{name}", exist_ok=True)
+    return directory
+
+
+def _mount_overlay(layer: str, lower: str, path: str) -> bool:
+    """Creates `path` as an overlay. Returns False if the kernel is too old, or the file system cannot be a lower layer."""
+    os.chmod(layer + "/upper", os.stat(lower).st_mode & 0o7777)
+    os.symlink(lower, layer + "/lower")  # the real path may contain mount option separators
+    options = f"lowerdir={layer}/lower,upperdir={layer}/upper,workdir={layer}/work,userxattr"
+    os.mkdir(path)
+    try:
+        kernel.mount(OVERLAY, path, "overlay", options=options)
+        return True
+    except OSError:
+        os.rmdir(path)
         return False
 
 
@@ -309,16 +373,18 @@ class _HostView:
         hidden: Sockets and pipes, which a workload could write to even on a read-only mount.
     """
 
-    def __init__(self, mounted: set[str], home: str, volumes: list[Volume]) -> None:
+    def __init__(self, mounted: set[str], home: str, layered: Sequence[str], volumes: list[Volume]) -> None:
         self.overlays: list[str] = []
         self.hidden: list[str] = []
         self._mounted = mounted
         self._home = home
         self._volumes = volumes
-        self._used = {path for path in mounted if path in _SYSTEM or (home + "/").startswith(path + "/")}
+        self._layered = layered
+        self._leading = {parent for path in (home, *layered) for parent in _list_ancestors(path)}
+        self._used = {path for path in mounted if path in _SYSTEM or path in self._leading}
 
     def expose(self, path: str, depth: int = 1) -> None:
-        source = _HOST_ROOT + path
+        source = HOST_ROOT + path
         if any(volume.target == path for volume in self._volumes):
             return
         contains_volumes = any(volume.target.startswith(path + "/") for volume in self._volumes)
@@ -331,16 +397,24 @@ class _HostView:
         elif not os.path.isdir(source):
             os.symlink(source, path)
         elif any(mount.startswith(path + "/") for mount in self._mounted):
-            if contains_volumes or depth < _DEPTH:
+            if contains_volumes or path in self._leading or depth < _DEPTH:
                 self._expose_contents(path, depth)
             else:
                 os.symlink(source, path)
-        elif depth <= _DEPTH and self.stays_mounted(path) and self._add_overlay(path):
+        elif (depth <= _DEPTH or self._is_layered(path)) and self.stays_mounted(path) and self._add_overlay(path):
             self.overlays.append(path)
-        elif contains_volumes or depth < _DEPTH:
+        elif path in self._layered and path not in (self._home, "/tmp") and not contains_volumes:
+            _mount(
+                Volume(source, path, read_only=True)
+            )  # with symlinks, programs would find themselves at another path
+        elif contains_volumes or path in self._leading or depth < _DEPTH:
             self._expose_contents(path, _DEPTH)
         else:
             os.symlink(source, path)
+
+    def _is_layered(self, path: str) -> bool:
+        """Returns whether a directory leads to one that must take changes, or is in one that the caller has named."""
+        return path in self._leading or any(path.startswith(layered + "/") for layered in self._layered)
 
     def try_delete(self, path: str) -> bool:
         """Hides a file by deleting it in an overlay, which is faster than a mount. Returns whether that worked."""
@@ -358,9 +432,9 @@ class _HostView:
 
     def _expose_contents(self, path: str, depth: int) -> None:
         os.mkdir(path)
-        os.chmod(path, os.stat(_HOST_ROOT + path).st_mode & 0o7777)
+        os.chmod(path, os.stat(HOST_ROOT + path).st_mode & 0o7777)
         try:
-            names = os.listdir(_HOST_ROOT + path)
+            names = os.listdir(HOST_ROOT + path)
         except PermissionError:
             return
         for name in names:
@@ -368,23 +442,24 @@ class _HostView:
                 self.expose(f"{path}/{name}", (depth if len(names) < _MAX_ENTRIES else _DEPTH) + 1)
 
     def _add_overlay(self, path: str) -> bool:
-        """Mounts an overlay. Returns False if the kernel is too old, or the file system cannot be a lower layer."""
-        directory = f"{_LAYERS}/{len(os.listdir(_LAYERS))}"
-        for name in ("upper", "work"):
-            os.makedirs(f"{directory}/{name}", exist_ok=True)
-        for volume in self._volumes:  # this user may not write to the host's directories
-            if volume.target.startswith(path + "/") and not os.path.lexists(_HOST_ROOT + volume.target):
+        """Mounts an overlay, and returns whether that has worked."""
+        directory = _make_layer()
+        # This user may not write to the host's directories. And the kernel would not copy up those of other users.
+        for volume in self._volumes:
+            if volume.target.startswith(path + "/") and not _fits(volume, HOST_ROOT + volume.target):
                 _make_mount_point(volume, f"{directory}/upper{volume.target.removeprefix(path)}")
-        if self._home.startswith(path + "/"):
-            # The directories above the home directory may belong to other users, and the kernel would not copy them up.
-            os.makedirs(f"{directory}/upper{os.path.dirname(self._home).removeprefix(path)}", exist_ok=True)
-        os.chmod(directory + "/upper", os.stat(_HOST_ROOT + path).st_mode & 0o7777)
-        os.symlink(_HOST_ROOT + path, directory + "/lower")  # the real path may contain mount option separators
-        options = f"lowerdir={directory}/lower,upperdir={directory}/upper,workdir={directory}/work,userxattr"
-        os.mkdir(path)
-        try:
-            kernel.mount("overlay", path, "overlay", options=options)
-            return True
-        except OSError:
-            os.rmdir(path)
-            return False
+        for needed in (os.path.dirname(self._home), *self._layered):
+            if needed.startswith(path + "/"):
+                os.makedirs(f"{directory}/upper{needed.removeprefix(path)}", exist_ok=True)
+        return _mount_overlay(directory, HOST_ROOT + path, path)
+
+
+def _fits(volume: Volume, path: str) -> bool:
+    """Returns whether a volume can be mounted at a path as it is."""
+    return os.path.lexists(path) and os.path.isdir(path) == os.path.isdir(volume.source)
+
+
+def _list_ancestors(path: str) -> list[str]:
+    """Returns an absolute path with all directories above it, except the root."""
+    names = path.split("/")
+    return ["/".join(names[:count]) for count in range(2, len(names) + 1)]

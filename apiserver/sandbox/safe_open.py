@@ -19,6 +19,7 @@ from typing import Literal
 ESCAPES_VOLUME = "escapes its volume"
 MAX_LINKS = 40
 """The maximum number of symlinks to follow, as in the kernel."""
+_O_PATH = getattr(os, "O_PATH", os.O_RDONLY | getattr(os, "O_NONBLOCK", 0))  # only Linux has it
 
 
 def resolve_beneath(directory: str, path: str) -> str:
@@ -65,12 +66,12 @@ def open_beneath(
     names = [name for name in path.split("/") if name not in ("", ".")]
     if ".." in names:
         raise PermissionError(errno.EPERM, ESCAPES_VOLUME, path)
-    opened = os.open(directory, os.O_PATH)
+    opened = os.open(directory, _O_PATH)
     try:
         for position, name in enumerate(names):
             if make:
                 _create_if_missing(name, opened, is_file=make == "file" and position == len(names) - 1, mode=mode)
-            parent, opened = opened, os.open(name, os.O_PATH | os.O_NOFOLLOW, dir_fd=opened)
+            parent, opened = opened, os.open(name, _O_PATH | os.O_NOFOLLOW, dir_fd=opened)
             os.close(parent)
             if stat.S_ISLNK(os.fstat(opened).st_mode):
                 raise OSError(errno.ELOOP, "is a symlink, which is not followed here", path)

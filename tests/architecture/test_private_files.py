@@ -25,7 +25,7 @@ OTHERS = {
     "apiserver/cluster/store_access.py StoreAccess._make_certificates": "a certificate without its key",
     "apiserver/nodes/pods/atomic_writer.py": "volumes, whose modes pods choose, in a private directory",
     "apiserver/real_nodes/kubelet/": "volumes, whose modes pods choose, in a private directory",
-    "apiserver/real_nodes/node_files.py Location.overwrite": "a node's public files, such as /etc/hosts, in a private directory",
+    "apiserver/nodes/node_files.py Location.overwrite": "a node's public files, such as /etc/hosts, in a private directory",
     "apiserver/real_nodes/runtimes/": "what containers see, their logs, images, and files of the kernel",
     "apiserver/sandbox/": "files of the kernel, and empty mount points",
     "kvcluster/support/kubeconfig/plugins.py _execute": "a plugin's messages, in a directory that only the user can read",

@@ -10,6 +10,7 @@ pod_report          builds the pod's status from the state machine
 status_writer       writes that status to the API server
 container_fields    the fields that list the containers of a pod, and the volumes that containers use
 container_checks    checks of the image name, pull secrets and runAsNonRoot before a container starts
+container_settings  the security context and the limits of a container
 environment         the environment variables of a container
 variable_references the expansion of `$(NAME)`, and its limit
 pod_fields          the downward API
@@ -29,6 +30,7 @@ from apiserver.nodes.pods.container_checks import (
     validate_image_name,
 )
 from apiserver.nodes.pods.container_fields import SPEC_FIELDS, list_used_volumes
+from apiserver.nodes.pods.container_settings import limits_of, security_of
 from apiserver.nodes.pods.container_tracker import IMAGE, RESOURCES
 from apiserver.nodes.pods.environment import Find, build_environment, expand_sub_path
 from apiserver.nodes.pods.hosts import (
@@ -41,6 +43,7 @@ from apiserver.nodes.pods.hosts import (
     hostname_of,
     hosts_file,
     kernel_hostname_of,
+    sandbox_hostname_of,
 )
 from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value
 from apiserver.nodes.pods.pod_report import HostInfo, build_status

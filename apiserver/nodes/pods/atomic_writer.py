@@ -13,6 +13,7 @@ import os
 import shutil
 import time
 from collections.abc import Mapping
+from contextlib import suppress
 from pathlib import Path
 from tempfile import mkdtemp
 
@@ -28,8 +29,9 @@ def write_files(directory: Path, files: Mapping[str, File]) -> bool:
     """
     directory.mkdir(parents=True, exist_ok=True)
     data = directory / DATA
-    if data.is_dir() and _read(data) == files:
-        return False
+    with suppress(PermissionError):  # A file may have a mode that keeps even its owner from reading it.
+        if data.is_dir() and _read(data) == files:
+            return False
     timestamped = Path(mkdtemp(prefix=time.strftime("..%Y_%m_%d_%H_%M_%S.", time.gmtime()), dir=directory))
     try:
         _write(timestamped, files)

@@ -16,6 +16,7 @@ from typing import NamedTuple
 from apiserver.client import Client, ServerUnreachableError, TimerClock
 from apiserver.errors import StatusError
 from apiserver.features import is_enabled
+from apiserver.nodes.node_files import CDI, NodeFiles
 from apiserver.nodes.reports.device_claims import claim_statuses
 from apiserver.nodes.reports.pod_conditions import format_os_error
 from apiserver.nodes.runtime import DeviceNode, Mount, RuntimeFailure
@@ -28,7 +29,6 @@ from apiserver.real_nodes.devices.plugins import SOCKET, DevicePlugins
 from apiserver.real_nodes.devices.pod_resources import PodResources
 from apiserver.real_nodes.devices.registry import DriverRegistry
 from apiserver.real_nodes.devices.sockets import DriverError, serve
-from apiserver.real_nodes.node_files import CDI, NodeFiles
 from kvcluster import pb
 from kvcluster.support.concurrency.tasks import FirstFailure, race, run_all
 

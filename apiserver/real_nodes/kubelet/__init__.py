@@ -6,10 +6,9 @@ host_facts     the capacity and system information of the host
 runtime_view   relists the runtime's sandboxes and containers, like upstream's PLEG
 pod_worker     runs the actions of one pod's state machine (apiserver/nodes/pods), and writes its status
 configs        builds sandbox and container configurations
-volumes        the volumes of a pod
+tokens         the projected tokens of a pod
 machine_needs  finds what a pod expects of a machine, and does not get from these nodes
 images         image pulls, with pull policies and pull secrets
-handlers       probes and lifecycle hooks
 log_files      reads and rotates container logs
 pod_access     the kubelet API: logs, exec, attach, port-forward and resource usage
 monitoring     metrics, health and configuration endpoints

@@ -8,8 +8,8 @@ import shutil
 from pathlib import Path
 
 from apiserver.nodes.runtime import ResourceUsage
+from apiserver.nodes.standard_files import derive_node_id
 from apiserver.objects import api
-from apiserver.real_nodes.standard_files import derive_node_id
 from kvcluster.support.process.architecture import architecture
 
 MAX_PODS = 110

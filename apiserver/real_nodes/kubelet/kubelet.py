@@ -32,11 +32,13 @@ from apiserver.client import (
 )
 from apiserver.config import ExtraMount
 from apiserver.errors import ORDINARY_ERRORS
+from apiserver.nodes.node_files import DIR_ANNOTATION, NodeFiles
 from apiserver.nodes.pods import MIN_GRACE_S, ActionFailure, ClusterDns, HostInfo, Sources
 from apiserver.nodes.reports.admit import find_rejection, find_resize_rejection
 from apiserver.nodes.reports.assumptions import AssumptionRecord
 from apiserver.nodes.reports.resizing import resize_rank
 from apiserver.nodes.runtime import Runtime, RuntimeFailure
+from apiserver.nodes.standard_files import StandardFiles
 from apiserver.objects import api
 from apiserver.objects.meta import format_time
 from apiserver.objects.semantics.resizing import allocated_spec
@@ -51,8 +53,6 @@ from apiserver.real_nodes.kubelet.node_agent import NodeAgent, NodeIdentity
 from apiserver.real_nodes.kubelet.pod_worker import PodWorker, PodWorkerContext, WaitForRules
 from apiserver.real_nodes.kubelet.runtime_view import PodContents, RuntimeView
 from apiserver.real_nodes.kubelet.secure_port import Check, SecurePort
-from apiserver.real_nodes.node_files import DIR_ANNOTATION, NodeFiles
-from apiserver.real_nodes.standard_files import StandardFiles
 from kvcluster.support.concurrency.failed_checks import report_bug
 from kvcluster.support.concurrency.tasks import Nursery, run_all
 from kvcluster.support.files.own_dir import make_own_dir

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from apiserver.client import Client
 from apiserver.errors import ignoring
+from apiserver.nodes.host_resolver import read_resolver
 from apiserver.objects.semantics.routing import Endpoint
 from apiserver.objects.semantics.services import SERVICE_NAME
-from apiserver.real_nodes.runtimes.host import read_resolver
 
 SLICES = "discovery.k8s.io/v1/endpointslices"
 NAME, NAMESPACE = "kube-dns", "kube-system"

@@ -4,7 +4,6 @@ process/       runs pods as host processes, rootless and without images
 cri/           runs pods as containers in any CRI runtime
 node_network/  the Linux namespaces and the network in which pods run
 isolation/     the helper process that holds those namespaces, and the isolation of workloads
-host           the host's CPU architecture and DNS settings
 requirements   finds the binaries that are missing on the host
 
 This file imports nothing, because the helper process imports the package and needs only isolation/.

@@ -12,7 +12,7 @@ import grpc
 import pytest
 
 from apiserver import LocalCluster
-from apiserver.real_nodes.node_files import DIR_ANNOTATION
+from apiserver.nodes.node_files import DIR_ANNOTATION
 from apiserver.real_nodes.runtimes.cri import ImageArchives
 from apiserver.real_nodes.runtimes.requirements import missing_packages
 from kvcluster import pb

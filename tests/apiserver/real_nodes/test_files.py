@@ -14,8 +14,8 @@ import pytest
 from apiserver import LocalCluster
 from apiserver.cluster.runtimes import parse_extra_mounts
 from apiserver.config import ExtraMount
+from apiserver.nodes.node_files import PROVISIONED_VOLUMES, NodeFiles
 from apiserver.nodes.runtime import DeviceNode, Mount
-from apiserver.real_nodes.node_files import PROVISIONED_VOLUMES, NodeFiles
 from tests.helpers.repetitions import slow_after
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="real nodes need Linux")

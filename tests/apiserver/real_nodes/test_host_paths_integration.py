@@ -16,11 +16,11 @@ import pytest
 
 from apiserver import LocalCluster, StatusError
 from apiserver.client import Object
+from apiserver.nodes.host_resolver import read_resolver
+from apiserver.nodes.node_files import DIR_ANNOTATION
 from apiserver.objects.semantics.volumes import LOCAL_PROVISIONER, PROVISIONED_BY
 from apiserver.real_nodes import node_host
-from apiserver.real_nodes.node_files import DIR_ANNOTATION
 from apiserver.real_nodes.runtimes.cri import ImageArchives
-from apiserver.real_nodes.runtimes.host import read_resolver
 from apiserver.real_nodes.runtimes.node_network import BareNode
 from apiserver.real_nodes.runtimes.requirements import missing_packages
 from tests.apiserver.changes import until

@@ -15,11 +15,11 @@ from zoneinfo import ZoneInfo
 import pytest
 
 from apiserver.config import ExtraMount
+from apiserver.nodes.node_files import NodeFiles
 from apiserver.nodes.pods import ClusterDns
 from apiserver.nodes.runtime import Mount
+from apiserver.nodes.standard_files import StandardFiles
 from apiserver.real_nodes.kubelet.host_facts import read_node_info
-from apiserver.real_nodes.node_files import NodeFiles
-from apiserver.real_nodes.standard_files import StandardFiles
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="real nodes need Linux")
 

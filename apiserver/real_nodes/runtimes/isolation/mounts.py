@@ -15,8 +15,8 @@ from collections.abc import Callable, Collection
 from contextlib import suppress
 
 from apiserver.sandbox import kernel
-from apiserver.sandbox.rootfs import MEMORY_VOLUME
-from apiserver.sandbox.safe_open import make_dir, open_beneath, path_of
+from apiserver.sandbox.rootfs import mount_memory
+from apiserver.sandbox.safe_open import open_beneath, path_of
 
 
 def run_in_child(work: Callable[[], tuple[str, list[int]]]) -> tuple[str, list[int]]:
@@ -88,14 +88,6 @@ class MemoryVolumes:
         self._directories.add(os.path.realpath(directory))
         self._namespace = new[0] if new else existing
         return path
-
-
-def mount_memory(directory: str, options: str, sub_path: str) -> str:
-    """Mounts a tmpfs, unless already mounted. Creates `sub_path` in it, and returns the resolved sub-path."""
-    root = os.path.realpath(directory)
-    if not os.path.ismount(root):
-        kernel.mount(MEMORY_VOLUME, root, "tmpfs", options=options)
-    return make_dir(root, sub_path)
 
 
 def bind(volume: str, sub_path: str, target: str) -> None:

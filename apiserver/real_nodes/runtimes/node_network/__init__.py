@@ -7,7 +7,6 @@ pod_locations  the node of each pod address
 egress         egress from pods to other networks, such as the internet
 handshakes     makes a pod's `connect` to another network wait for that of the host
 packets        reads and builds the packets of these handshakes
-memory_limits  kills containers that exceed their memory limit
 
 The closest counterparts elsewhere are RootlessKit and the CNI bridge plugin.
 """
@@ -25,7 +24,6 @@ from apiserver.real_nodes.runtimes.node_network.egress import (
     set_service_network,
 )
 from apiserver.real_nodes.runtimes.node_network.host_ports import HostPorts
-from apiserver.real_nodes.runtimes.node_network.memory_limits import MemoryLimits
 from apiserver.real_nodes.runtimes.node_network.namespace import (
     LOAD_BALANCER_RANGE,
     NODE_RANGE,

@@ -6,12 +6,17 @@ its image, if that is in IMAGES. For other images, Kubernetes shows CreateContai
 
 from __future__ import annotations
 
-import errno
 import os
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from apiserver.nodes.pods import format_resolver
+from apiserver.nodes.process_specs import (
+    build_process_variables,
+    build_user_files,
+    describe_start_error,
+    is_program_missing,
+)
 from apiserver.nodes.runtime import ContainerConfig, RuntimeFailure, SandboxConfig, short_name
 from apiserver.real_nodes.runtimes.node_network import ProcessSpec
 from apiserver.sandbox.rootfs import Volume
@@ -78,20 +83,19 @@ def build_process_spec(pod: SandboxConfig, ip: str, config: ContainerConfig, ima
 
     It inherits PATH and HOME from this process, so it finds the binaries that the user has installed.
     """
-    env = {
+    of_image = {
         "PATH": os.environ.get("PATH", os.defpath) + ":/usr/local/sbin:/usr/sbin:/sbin",
         "HOME": os.environ.get("HOME", "/root"),
-        "HOSTNAME": pod.hostname,
         **({"TERM": "xterm"} if config.tty else {}),
-        **dict(config.env),
     }
     security = config.security
+    user, group = image.user if security.user is None else security.user, security.group or 0
     return ProcessSpec(
         [*image.command],
-        env,
+        build_process_variables(of_image, pod.hostname, dict(config.env)),
         config.working_dir or "/",
-        user=image.user if security.user is None else security.user,
-        group=security.group or 0,
+        user=user,
+        group=group,
         volumes=[
             *(
                 Volume(mount.host_path, mount.container_path, mount.read_only, mount.sub_path)
@@ -99,7 +103,7 @@ def build_process_spec(pod: SandboxConfig, ip: str, config: ContainerConfig, ima
             ),
             *(Volume(device.host_path, device.container_path) for device in config.devices),
         ],
-        files={**image.files, **_network_files(pod, ip)},
+        files={**image.files, **_network_files(pod, ip), **build_user_files(user, group, of_image["HOME"])},
         terminal=config.tty,
         read_only=security.has_read_only_root,
         oom_score=config.oom_score,
@@ -116,12 +120,9 @@ def _network_files(pod: SandboxConfig, ip: str) -> dict[str, str]:
 
 def format_start_error(error: OSError, spec: ProcessSpec, config: ContainerConfig | None = None) -> str:
     """Formats a start error as other runtimes do. `config` is given for a container's main process."""
-    reason = (error.strerror or str(error)).lower().replace("$path", "$PATH")
-    if error.filename == spec.command[0]:
-        message = f'exec: "{spec.command[0]}": {reason}'
-        if config is not None and not (config.command or config.args):
-            message += f'. On this node the image "{config.image}" is only a name: install its binary on the host'
-        elif config is None and error.errno == errno.ENOENT:
-            message += ". With --runtime process, pods run the binaries of the host: install it there"
-        return message
-    return f"{reason}: {error.filename}" if error.filename else reason
+    message = describe_start_error(error, spec.command[0])
+    if config is not None and error.filename == spec.command[0] and not (config.command or config.args):
+        message += f'. On this node the image "{config.image}" is only a name: install its binary on the host'
+    elif config is None and is_program_missing(error, spec.command[0]):
+        message += ". With --runtime process, pods run the binaries of the host: install it there"
+    return message

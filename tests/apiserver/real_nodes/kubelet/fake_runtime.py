@@ -62,6 +62,7 @@ class FakeRuntime:
 
     def __init__(self, clock: TimerClock) -> None:
         self.on_change: Callable[[str], None] = lambda sandbox_id: None
+        self.uses_sandbox = False
         self.images = {"pause"}
         self.registry = {"web:1", "web:2", "init:1", "log:1"}
         self.failures: dict[str, list[RuntimeFailure]] = {}

@@ -8,11 +8,11 @@ from base64 import b64encode
 import pytest
 
 from apiserver.client import Object
-from apiserver.nodes.pods import dns_config, variable_references
+from apiserver.nodes.pods import dns_config, security_of, variable_references
 from apiserver.nodes.pods.hosts import ClusterDns
 from apiserver.nodes.runtime import DnsConfig, PullSecret, RuntimeFailure, SecurityProfile
 from apiserver.real_nodes.devices.manager import ContainerDevices
-from apiserver.real_nodes.kubelet.configs import container_config, oom_score, security_of
+from apiserver.real_nodes.kubelet.configs import container_config, oom_score
 from apiserver.real_nodes.kubelet.images import pull_policy, pull_secrets
 from tests.apiserver.nodes.pods.test_environment import POD
 

@@ -10,8 +10,8 @@ import grpc
 import pytest
 
 from apiserver.client import LoopClock, Object
+from apiserver.nodes.handlers import HandlerTarget, run_handler
 from apiserver.nodes.pods.actions import ActionFailure
-from apiserver.real_nodes.kubelet.handlers import HandlerTarget, run_handler
 from tests.apiserver.real_nodes.kubelet.fake_runtime import FakeRuntime
 from tests.helpers.clocks import ManualTimerClock
 

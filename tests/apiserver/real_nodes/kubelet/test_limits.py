@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
+from apiserver.nodes.pods import limits_of
 from apiserver.nodes.runtime import Limits
-from apiserver.real_nodes.kubelet.configs import limits_of
 from tests.apiserver.nodes.pods.pod_simulation import PodSimulation, shop_pod
 from tests.apiserver.nodes.pods.test_machine import app_container
 

@@ -11,7 +11,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from functools import partial
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from apiserver.client import AnyObject, TimerClock
 from apiserver.nodes.pods import (
@@ -24,7 +24,7 @@ from apiserver.nodes.pods import (
     variables_for_probes,
 )
 from apiserver.nodes.prober import ProbeTarget, send_probe
-from apiserver.nodes.runtime import Runtime, RuntimeFailure
+from apiserver.nodes.runtime import AttachedStreams, RuntimeFailure
 from apiserver.objects import api
 from kvcluster.support.concurrency.tasks import run_all
 
@@ -32,10 +32,20 @@ MAX_OUTPUT = 10 * 1024
 """The output of a probe or hook that is kept: the kubelet's maxReadLength. The rest is dropped."""
 
 
+class HandlerRuntime(Protocol):
+    """What handlers need of a `Runtime`, which documents these methods."""
+
+    async def connect(
+        self, sandbox_id: str, port: int, host: str = ""
+    ) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]: ...
+
+    async def exec(self, container_id: str, command: Sequence[str]) -> AttachedStreams: ...
+
+
 class HandlerTarget(NamedTuple):
     """The container that a handler runs for: its pod's `address`, its runtime `id`, and a `clock` for sleep actions."""
 
-    runtime: Runtime
+    runtime: HandlerRuntime
     sandbox_id: str
     address: str
     id: str

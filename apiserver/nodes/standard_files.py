@@ -18,8 +18,8 @@ from pathlib import Path, PurePosixPath
 from typing import NamedTuple
 from uuid import NAMESPACE_DNS, UUID, uuid5
 
+from apiserver.nodes.host_resolver import read_node_resolver
 from apiserver.nodes.pods import ClusterDns, format_resolver
-from apiserver.real_nodes.runtimes.host import read_node_resolver
 
 HOSTS = PurePosixPath("/etc/hosts")
 MAX_FILE_BYTES = 16 * 1024 * 1024

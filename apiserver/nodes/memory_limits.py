@@ -6,11 +6,9 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from math import inf
-from typing import NamedTuple
+from typing import NamedTuple, Protocol
 
 from apiserver.nodes.runtime import Limits, RuntimeFailure
-from apiserver.real_nodes.runtimes.node_network.bare_node import BareNode
-from apiserver.real_nodes.runtimes.node_network.namespace import NodeNamespace
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.timing import unpatched
 
@@ -20,6 +18,14 @@ CHECK_S = 1.0
 A container can exceed its limit for this long. Each poll reads /proc for all processes, which speaks against a shorter
 one.
 """
+
+
+class MemoryMeter(Protocol):
+    """Measures process trees, as the functions of these names in sandbox/usage.py do."""
+
+    async def read_usage(self, *processes: int) -> dict[int, tuple[int, int]]: ...
+
+    async def read_private_memory(self, process: int) -> int: ...
 
 
 class _Limit(NamedTuple):
@@ -33,7 +39,7 @@ class _Limit(NamedTuple):
 class MemoryLimits:
     """Polls the containers that have a limit, or whose pod has one. `kill` kills a container's process."""
 
-    def __init__(self, node: NodeNamespace | BareNode, kill: Callable[[int], Awaitable[None]], tasks: Tasks) -> None:
+    def __init__(self, node: MemoryMeter, kill: Callable[[int], Awaitable[None]], tasks: Tasks) -> None:
         self._tasks = tasks
         self._node = node
         self._kill_process = kill

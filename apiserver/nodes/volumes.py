@@ -1,10 +1,15 @@
-"""The volumes of one pod: host directories that are mounted into its containers.
+"""The volumes of one pod: host directories that are mounted into its containers, on a real node or in a test.
 
-    ROOT/pods/UID/volumes/NAME      emptyDir, and volumes whose files come from objects (volume_files.py)
+    DIRECTORY/NAME          emptyDir, and volumes whose files come from objects (volume_files.py)
+    DIRECTORY/NAME@USER     such files as one user may read them, in the sandbox
+    DIRECTORY/.shm          the pod's /dev/shm, in the sandbox
 
-When an object changes, the files are updated. Tokens are renewed after 80 % of their lifetime, as in Kubernetes. PVCs
-resolve to their PersistentVolumes, of which the types hostPath and local are supported. These, and hostPath
-volumes, name paths of the node and not of the host (node_files.py). Only provisioned volumes are shared between nodes.
+When an object changes, the files are updated. PVCs resolve to their PersistentVolumes, of which the types hostPath and local
+are supported. These, and hostPath volumes, name paths of the node and not of the host (node_files.py). Only provisioned volumes
+are shared between nodes.
+
+In the sandbox, a container's user owns all these files, which on a kubelet belong to root. So the owner's permissions are
+changed where they would give that user another access than a kubelet does.
 
 Upstream: pkg/kubelet/volumemanager and pkg/volume.
 """
@@ -13,12 +18,17 @@ from __future__ import annotations
 
 import os
 import stat
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from contextlib import suppress
+from functools import partial
 from pathlib import Path, PurePosixPath
+from typing import Any, NamedTuple, Protocol, cast
 
-from apiserver.client import AnyObject, Client, TimerClock, TimerHandle
+from apiserver.client import AnyObject
 from apiserver.errors import ServerUnreachableError, StatusError
+from apiserver.nodes.node_files import NodeFiles
 from apiserver.nodes.pods import (
+    CONFIG_ERROR,
     FILE_KINDS,
     CertificateSources,
     DownwardApiSource,
@@ -28,27 +38,23 @@ from apiserver.nodes.pods import (
     build_files,
     check_distinct_claims,
     check_git_repo,
+    expand_sub_path,
     find_bound_volume,
     list_used_volumes,
     mount_failure,
     write_files,
 )
 from apiserver.nodes.reports.pod_conditions import format_os_error
-from apiserver.nodes.runtime import Mount, Runtime, RuntimeFailure
+from apiserver.nodes.runtime import Mount, RuntimeFailure, Security
 from apiserver.objects import api
-from apiserver.objects.meta import int_value, parse_time
-from apiserver.real_nodes.node_files import NodeFiles
-from apiserver.sandbox.safe_open import make_dir, resolve_beneath
+from apiserver.objects.meta import int_value
+from apiserver.sandbox.safe_open import make_dir, open_beneath, resolve_beneath
 
-TOKEN_S = 3600
-"""The API's default for the expirationSeconds of a projected token."""
-RENEW_AFTER = 0.8
-"""The fraction of a token's lifetime after which it is renewed, as in the kubelet's token manager."""
-RETRY_S = 30.0
-"""The backoff after a failed token renewal.
-
-The shortest token (10 minutes) has 2 minutes left by then, which allows for three retries.
-"""
+SHARED_MEMORY = "/dev/shm"
+SHARED_MEMORY_BYTES = 64 * 1024 * 1024
+"""The size of a pod's /dev/shm in containerd."""
+_OWNED_SOURCES = ("serviceAccountToken", "clusterTrustBundle", "podCertificate")
+"""The sources of a projected volume whose files a kubelet gives to the pod's user."""
 _CHECKS: dict[str, tuple[Callable[[int], bool], str]] = {
     "Directory": (stat.S_ISDIR, "directory"),
     "File": (stat.S_ISREG, "file"),
@@ -58,19 +64,50 @@ _CHECKS: dict[str, tuple[Callable[[int], bool], str]] = {
 }
 
 
+class _Reader(NamedTuple):
+    """The user of a container, with all its groups."""
+
+    user: int
+    groups: tuple[int, ...]
+
+
+class _Content(NamedTuple):
+    """The files of a volume with a kubelet's modes. They belong to root and `group`, but the pod's user has `owned`."""
+
+    files: Files
+    group: int
+    owned: Collection[str]
+
+
+class VolumeRuntime(Protocol):
+    """What volumes need of a `Runtime`, which documents these members."""
+
+    uses_sandbox: bool
+
+    async def mount_memory(self, directory: str, options: str, sub_path: str = "") -> str: ...
+
+    async def mount_image(self, image: str, directory: str, sub_path: str = "") -> str: ...
+
+    async def set_group(self, volume: str, group: int, sub_path: str = "") -> bool: ...
+
+
 class Volumes:
     """The volumes of a pod.
 
     Args:
         directory: Contains the volumes.
-        client: Requests service account tokens.
         sources: The objects whose content becomes files.
         on_change: Called when `refresh` must rewrite files.
         runtime: Mounts tmpfs volumes, and assigns the pod's fsGroup.
         files: The node's file system, which has the hostPath and local volumes.
+        issue: Returns the token for a source of a projected volume.
+        placed: The directories of the volumes that the caller keeps elsewhere, by name. A PVC among them needs no
+            PersistentVolume.
+        adapt: Returns an object as the pod is to see it.
 
     Attributes:
         paths: The host directory of each volume, except those that are paths of the node.
+        writes: How often files were written because they had changed.
         updated: The names of the volumes whose files the kubelet writes. Containers may only read them, because a
             symlink created by a container could redirect the kubelet to other host files.
         images: The image ID of each image volume, by volume name. The caller pulls the images.
@@ -79,28 +116,33 @@ class Volumes:
     def __init__(
         self,
         directory: Path,
-        client: Client,
         sources: Sources,
-        clock: TimerClock,
         on_change: Callable[[], object],
-        runtime: Runtime,
+        runtime: VolumeRuntime,
         files: NodeFiles,
+        issue: Callable[[api.Pod, api.ServiceAccountTokenProjection], Awaitable[str]],
+        *,
+        placed: Mapping[str, Path] = frozendict(),
+        adapt: Callable[[Any], Awaitable[Any]] | None = None,
     ) -> None:
         self.paths: dict[str, Path] = {}
+        self.writes = 0
         self.updated: set[str] = set()
         self.images: dict[str, str] = {}
         self._directory = directory
-        self._client = client
         self._sources = sources
-        self._clock = clock
         self._on_change = on_change
         self._runtime = runtime
+        self._issue = issue
+        self._placed = placed
+        self._adapt = adapt
         self._files = files
         self._node_paths: dict[str, PurePosixPath] = {}  # of the hostPath and local volumes, by name
         self._memory_options: dict[str, str] = {}
         self._groups: dict[str, int] = {}  # the fsGroup of the emptyDir volumes that have got it, by name
-        self._tokens: dict[tuple[str, int], tuple[str, float]] = {}
-        self._renewal: TimerHandle | None = None
+        self._read_only: set[str] = set()  # the volumes whose PVC the pod uses read-only
+        self._contents: dict[str, _Content] = {}  # of the volumes whose files come from objects, by name
+        self._readers: dict[str, set[_Reader]] = {}  # who has a directory of their own, by the name of the volume
         self._uid = ""
 
     def __contains__(self, name: str) -> bool:
@@ -120,16 +162,56 @@ class Volumes:
             except (VolumeError, StatusError, ServerUnreachableError, RuntimeFailure, OSError) as error:
                 raise mount_failure(volume, error) from error
 
-    async def build_mounts(self, volume_mount: api.VolumeMount, sub_path: str) -> list[Mount]:
-        """Returns the mounts for a container's volumeMount. A missing subPath is created as a directory.
+    async def build_mounts(
+        self, container: api.Container, variables: Mapping[str, str], security: Security, others: Sequence[Mount] = ()
+    ) -> list[Mount]:
+        """Returns the mounts of a container, with those of `others` that no volume replaces. Raises RuntimeFailure or OSError."""
+        reader = None
+        if self._runtime.uses_sandbox and security.user:
+            reader = _Reader(security.user, (security.group or 0, *security.groups))
+        mounts = []
+        for wanted in container.get("volumeMounts") or ():
+            if wanted["name"] not in self:
+                message = f'cannot find volume "{wanted["name"]}" to mount into container "{container["name"]}"'
+                raise RuntimeFailure(CONFIG_ERROR, message)
+            mounts += await self._build_mounts_of(wanted, expand_sub_path(wanted, variables), reader)
 
-        Raises RuntimeFailure or OSError.
-        """
+        taken = set(map(_normalize_target, mounts))
+        mounts += [mount for mount in others if _normalize_target(mount) not in taken]
+        if self._runtime.uses_sandbox and PurePosixPath(SHARED_MEMORY) not in taken:
+            directory = self._placed.get(SHARED_MEMORY, self._directory / ".shm")
+            directory.mkdir(parents=True, exist_ok=True)
+            await self._runtime.mount_memory(str(directory), f"size={SHARED_MEMORY_BYTES},mode=1777")
+            mounts.append(Mount(str(directory), SHARED_MEMORY))
+        self._make_nested_mount_points(mounts)
+        return mounts
+
+    def _make_nested_mount_points(self, mounts: Sequence[Mount]) -> None:
+        """A runtime cannot create a mount point in a volume that is read-only. Upstream: MakeNestedMountpoints."""
+        for outer in mounts:
+            directory = Path(outer.host_path)
+            if directory.parent != self._directory or directory.name.partition("@")[0] not in self.updated:
+                continue
+            for inner in mounts:
+                if _normalize_target(outer) in _normalize_target(inner).parents:
+                    path = str(_normalize_target(inner).relative_to(_normalize_target(outer)))
+                    is_file = Path(inner.host_path, inner.sub_path).is_file()
+                    # If a key of the volume has that path, the runtime reports the error.
+                    with (
+                        suppress(OSError),
+                        open_beneath(outer.host_path, path, make="file" if is_file else "directory"),
+                    ):
+                        pass
+
+    async def _build_mounts_of(
+        self, volume_mount: api.VolumeMount, sub_path: str, reader: _Reader | None
+    ) -> list[Mount]:
+        """Returns the mounts for one volumeMount. A missing subPath is created as a directory."""
         name = volume_mount["name"]
-        read_only = bool(volume_mount.get("readOnly")) or name in self.updated or name in self.images
+        read_only = bool(volume_mount.get("readOnly")) or name in {*self.updated, *self.images, *self._read_only}
         mount = Mount("", volume_mount["mountPath"], read_only, volume_mount.get("mountPropagation") or "None")
         if name not in self._node_paths:
-            host_path, relative = await self._find_on_host(name, sub_path)
+            host_path, relative = await self._find_on_host(name, sub_path, reader)
             return [mount._replace(host_path=host_path, sub_path=relative)]
         path = self._files.resolve(self._node_paths[name])
         if sub_path:
@@ -139,12 +221,15 @@ class Volumes:
                 raise _sub_path_failure(name, format_os_error(error)) from error
         return self._files.build_mounts(path, mount)
 
-    async def _find_on_host(self, name: str, sub_path: str) -> tuple[str, str]:
+    async def _find_on_host(self, name: str, sub_path: str, reader: _Reader | None) -> tuple[str, str]:
         """Returns the `host_path` and `sub_path` of a Mount.
 
         Symlinks are resolved now, so that a subPath of a ConfigMap is not updated. Raises RuntimeFailure.
         """
         path = str(self.paths[name])
+        if reader is not None and name in self.updated:
+            self._readers.setdefault(name, set()).add(reader)
+            path = str(self._write_for(name, reader))
         if name in self.images:
             return path, await self._runtime.mount_image(self.images[name], path, sub_path)
         if not sub_path:
@@ -178,11 +263,10 @@ class Volumes:
         """Stops the object watches, and the renewal of tokens and certificates."""
         self._sources.certificates.forget(self._uid)
         self._sources.unregister_pod(self._uid)
-        if self._renewal is not None:
-            self._renewal.cancel()
-            self._renewal = None
 
     async def _set_up(self, downward: DownwardApiSource, volume: api.Volume) -> None:
+        if (volume.get("persistentVolumeClaim") or {}).get("readOnly"):
+            self._read_only.add(volume["name"])
         if "hostPath" in volume:
             await self._set_up_on_node(volume["name"], volume["hostPath"]["path"], volume["hostPath"].get("type"))
         elif "persistentVolumeClaim" in volume or "ephemeral" in volume:
@@ -191,7 +275,7 @@ class Volumes:
             self.paths[volume["name"]] = await self._set_up_in_pod_dir(downward, volume)
 
     async def _set_up_in_pod_dir(self, downward: DownwardApiSource, volume: api.Volume) -> Path:
-        path = self._directory / volume["name"]
+        path = self._placed.get(volume["name"], self._directory / volume["name"])
         group = (downward.pod["spec"].get("securityContext") or {}).get("fsGroup")
         path.mkdir(parents=True, exist_ok=True)
         if _has_files(volume):
@@ -200,17 +284,18 @@ class Volumes:
             async def find[ObjectT: AnyObject](
                 resource: api.Resource[ObjectT], namespace: str, name: str
             ) -> ObjectT | None:
-                return await self._sources.get_and_watch(self._uid, self._on_change, resource, namespace, name)
-
-            async def issue(source: api.ServiceAccountTokenProjection) -> str:
-                return await self._token(downward.pod, source)
+                found = await self._sources.get_and_watch(self._uid, self._on_change, resource, namespace, name)
+                return found if self._adapt is None else await self._adapt(found)
 
             has_group = group is not None and await self._runtime.set_group(str(path), group)
             certificates = CertificateSources(self._sources, self._uid, self._on_change)
-            files = await build_files(downward, volume, find, issue, certificates)
+            files = await build_files(downward, volume, find, partial(self._issue, downward.pod), certificates)
             if group is not None:
-                files = _make_group_readable(_with_private_credentials(files, volume), world_readable=not has_group)
-            write_files(path, files)
+                is_for_all = not has_group and not self._runtime.uses_sandbox
+                files = _make_group_readable(_with_private_credentials(files, volume), world_readable=is_for_all)
+            content = _Content(files, group or 0, _list_owned_files(volume))
+            if self._contents.get(volume["name"]) != content:
+                self._write(volume["name"], path, content)
         elif "emptyDir" in volume:
             is_in_memory = volume["emptyDir"].get("medium") == "Memory"
             mode, owning_group = 0o1777 if is_in_memory else 0o777, 0  # A kubelet leaves a tmpfs its sticky bit.
@@ -229,26 +314,31 @@ class Volumes:
             raise VolumeError(f"volumes of type {kind} are not supported")
         return path
 
-    async def _token(self, pod: api.Pod, source: api.ServiceAccountTokenProjection) -> str:
-        wanted = source.get("audience") or "", source.get("expirationSeconds") or TOKEN_S
-        token, renew_s = self._tokens.get(wanted, ("", 0.0))
-        now_s = self._clock.now_s()
-        if now_s >= renew_s:
-            self._renew_after(RETRY_S)  # Schedules a retry in case the request fails.
-            issued = await self._client.request_token(pod, audience=wanted[0], duration_s=wanted[1])
-            token = issued["token"]
-            renew_s = now_s + (parse_time(issued["expirationTimestamp"]) - now_s) * RENEW_AFTER
-            self._tokens[wanted] = token, renew_s
-        self._renew_after(max(min(renew_s for _, renew_s in self._tokens.values()) - now_s, 1.0))
-        return token
+    def _write(self, name: str, path: Path, content: _Content) -> None:
+        """Writes the files of a volume for its owner, and for each user who has a directory of their own."""
+        files = content.files
+        if self._runtime.uses_sandbox:  # The owner stands for root, who can read every file.
+            files = {key: file._replace(mode=file.mode | stat.S_IRUSR) for key, file in files.items()}
+        write_files(path, files)
+        for reader in self._readers.get(name, ()):
+            write_files(self._locate_for(name, reader), _restrict_files(content, reader))
+        self._contents[name] = content
+        self.writes += 1
 
-    def _renew_after(self, delay_s: float) -> None:
-        if self._renewal is not None:
-            self._renewal.cancel()
-        self._renewal = self._clock.routine.call_later(delay_s, self._on_change)
+    def _write_for(self, name: str, reader: _Reader) -> Path:
+        path = self._locate_for(name, reader)
+        if not path.exists():
+            write_files(path, _restrict_files(self._contents[name], reader))
+        return path
+
+    def _locate_for(self, name: str, reader: _Reader) -> Path:
+        return self._directory / f"{name}@{reader.user}.{int(self._contents[name].group in reader.groups)}"
 
     async def _set_up_pvc(self, pod: api.Pod, volume: api.Volume) -> None:
         """Finds the directory of the PersistentVolume that is bound to the PVC."""
+        if volume["name"] in self._placed:
+            self.paths[volume["name"]] = self._placed[volume["name"]]
+            return
         persistent_volume = await find_bound_volume(pod, volume, self._sources.find)
         host_path = persistent_volume["spec"].get("hostPath") or {}
         source = host_path or persistent_volume["spec"].get("local")
@@ -277,6 +367,36 @@ class Volumes:
             if not has_type(self._files.read_mode(path) or 0):
                 raise VolumeError(f"hostPath type check failed: {node_path} is not a {description}")
         self._node_paths[name] = path
+
+
+def _normalize_target(mount: Mount) -> PurePosixPath:
+    """Returns the absolute path of a mount in its container, where /var/run is a symlink to /run."""
+    path = PurePosixPath(os.path.normpath("/" + mount.container_path.lstrip("/")))
+    return PurePosixPath("/", *path.parts[2:]) if path.is_relative_to("/var/run") else path
+
+
+def _list_owned_files(volume: api.Volume) -> set[str]:
+    owned: set[str] = set()
+    for source in (volume.get("projected") or {}).get("sources") or ():
+        for kind, fields in cast("dict[str, dict[str, Any]]", source).items():
+            if kind in _OWNED_SOURCES:
+                owned.update(value for field, value in fields.items() if field.lower().endswith("path"))
+    return owned
+
+
+def _restrict_files(content: _Content, reader: _Reader) -> Files:
+    """Returns the files with the modes that let their owner read and execute just what the reader could on a kubelet."""
+    restricted = {}
+    for name, file in content.files.items():
+        if name in content.owned:
+            access = file.mode | stat.S_IRUSR
+        elif content.group in reader.groups:
+            access = file.mode << 3
+        else:
+            access = file.mode << 6
+        decided = stat.S_IRUSR | stat.S_IXUSR
+        restricted[name] = file._replace(mode=(file.mode & ~decided) | (access & decided))
+    return restricted
 
 
 def _list_missing_dirs(volume: str, sub_path: str) -> list[str]:

@@ -30,7 +30,7 @@ from typing import Literal, NamedTuple
 
 from apiserver.config import ExtraMount
 from apiserver.nodes.runtime import DeviceNode, Mount
-from apiserver.real_nodes.standard_files import HOSTS, MAX_FILE_BYTES, STANDARD_PATHS, Entry, StandardFiles
+from apiserver.nodes.standard_files import HOSTS, MAX_FILE_BYTES, STANDARD_PATHS, Entry, StandardFiles
 from apiserver.sandbox.safe_open import ESCAPES_VOLUME, MAX_LINKS, open_beneath, path_of
 from kvcluster.support.timing import unpatched
 

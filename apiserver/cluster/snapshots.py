@@ -15,6 +15,7 @@ if TYPE_CHECKING:
     from apiserver.server import SavedServer
     from apiserver.server.fault_injection import SavedFault
     from kvcluster.member import Keyspace
+    from kvcluster.support.files.private_dir import PrivateDir
     from kvcluster.virtual_time.virtual_clock import ClockReading
 
 
@@ -30,6 +31,7 @@ class ClusterSnapshot(NamedTuple):
         down_nodes: The simulated nodes that have failed or were removed. Only a baseline has them.
         faults: The active faults of the API server. Only a baseline has them.
         kubeconfig: The kubeconfig file if clients have changed it, or else b"". Only a baseline has it; others have None.
+        volume_files: A copy of what processes have written to their volumes; None if no process has run.
 
     Example:
 
@@ -49,3 +51,4 @@ class ClusterSnapshot(NamedTuple):
     down_nodes: Sequence[str] = ()
     faults: Sequence[SavedFault] = ()
     kubeconfig: bytes | None = None
+    volume_files: PrivateDir | None = None

@@ -22,6 +22,7 @@ from apiserver.explore.reporting.slow_timers import suggest_faster_clock
 from apiserver.explore.results import Exploration, FaultKind, Property
 from apiserver.explore.running.driver import Settings
 from apiserver.explore.running.pool import ClusterPool
+from apiserver.sandbox.host_pod import find_host_pod_obstacle
 from apiserver.testing.access import LocalCluster, backend_of, thread_of
 from apiserver.testing.operator.deployment import choose_deployment
 from apiserver.testing.operator.operator_pod import describe_limitations, find_address_warning
@@ -114,9 +115,11 @@ def explore_cluster(
     notes.append(thread_of(kube).run(backend.ledger.describe_failures))  # a test also fails at its end
     if list_only and not is_interrupted:
         return conclude_plan(exploration._replace(notes=list(filter(None, notes))), check=check)
-    notes.append(describe_limitations(chosen.deployment, command.arguments[0]))
+    notes.append(describe_limitations(chosen.deployment))
     if chosen.deployment is not None:
-        notes.append(describe_unapplied_fields(chosen.deployment, calls_probes=False))
+        notes.append(
+            describe_unapplied_fields(chosen.deployment, calls_probes=False, is_isolated=not find_host_pod_obstacle())
+        )
     notes += [
         thread_of(kube).run(find_address_warning, backend, chosen.deployment),
         thread_of(kube).run(find_policy_warning, backend, chosen.deployment),
@@ -124,7 +127,7 @@ def explore_cluster(
         *tolerances.list_notes(),
     ]
     if command.clock is None:
-        notes.append(suggest_faster_clock(exploration.runs, exploration.duration_s, command.arguments))
+        notes.append(suggest_faster_clock(exploration.runs, exploration.duration_s, command.program.words))
     return conclude(
         exploration._replace(notes=list(filter(None, notes))),
         tolerances=tolerances,

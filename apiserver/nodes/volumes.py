@@ -277,6 +277,7 @@ class Volumes:
     async def _set_up_in_pod_dir(self, downward: DownwardApiSource, volume: api.Volume) -> Path:
         path = self._placed.get(volume["name"], self._directory / volume["name"])
         group = (downward.pod["spec"].get("securityContext") or {}).get("fsGroup")
+        is_new = not path.exists()
         path.mkdir(parents=True, exist_ok=True)
         if _has_files(volume):
             self.updated.add(volume["name"])
@@ -299,7 +300,8 @@ class Volumes:
         elif "emptyDir" in volume:
             is_in_memory = volume["emptyDir"].get("medium") == "Memory"
             mode, owning_group = 0o1777 if is_in_memory else 0o777, 0  # A kubelet leaves a tmpfs its sticky bit.
-            path.chmod(mode)  # Containers get this directory if the runtime cannot mount a tmpfs.
+            if is_new:  # Otherwise a container may have changed the mode.
+                path.chmod(mode)  # Containers get this directory if the runtime cannot mount a tmpfs.
             if group is not None and await self._runtime.set_group(str(path), group):
                 self._groups[volume["name"]] = group
                 mode, owning_group = mode | stat.S_ISGID, group

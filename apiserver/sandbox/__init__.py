@@ -1,13 +1,12 @@
-"""Linux namespaces and safe file access, which real nodes share with the pod of an operator under test.
+"""The one container that runs the host's programs: for the runtime `process`, for the pod rule `run` and for operators.
 
 launch         sets up a forked process and executes a container's command
 rootfs         the root file system of a container
 seccomp        isolates keyrings, rlimits and priorities
 owners         makes chown to unmapped users a no-op
 usage          CPU time and memory of containers
-host_pod       starts one pod that has the host's file system, and connects to it
-host_pod_init  the code that runs inside that pod's namespaces
-host_pod_exec  runs the command of an exec inside that pod
+host_pod       starts one container for a test, and connects to it
+host_pod_init  the guard of that container, inside its pod's namespaces
 pod_link       creates the network that the containers of such a pod share
 pod_link_init  the code that runs inside that network's namespaces
 descriptors    receives file descriptors from another process

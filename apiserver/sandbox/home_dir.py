@@ -40,7 +40,7 @@ class HomeView(NamedTuple):
 
     Attributes:
         hidden: The existing paths to hide.
-        sealed: For each sealed directory, the names of its visible entries.
+        sealed: For each sealed directory, the names of its visible entries. It may not exist yet.
     """
 
     hidden: list[str]
@@ -110,10 +110,14 @@ def _find_hidden(home: Path, needed: Collection[Path], listings: dict[Path, list
     for token in (home / name for name in TOKEN_PATHS):
         if os.path.exists(token):
             yield _resolve(token)
-        # A login may create the token later, and also the directories above it. So the nearest that exists is sealed.
-        directory = _resolve(next(filter(os.path.isdir, token.parents)))
-        if directory not in public:
+        # A login may create the token later, and also the directories above it. The first that is missing is sealed empty.
+        existing = next(filter(os.path.isdir, token.parents))
+        if (directory := _resolve(existing)) in public:
+            continue
+        if existing == token.parent:
             _list_entries(directory, listings)
+        elif directory not in listings and not kept.isdisjoint((directory, *directory.parents)):
+            listings[directory / token.relative_to(existing).parts[0]] = []
 
 
 def _resolve(path: str | Path) -> Path:

@@ -130,7 +130,7 @@ def change_root(
         for mount in kernel.read_mounts()
         if mount.path.startswith(HOST_ROOT + "/") and mount.source != MEMORY_VOLUME
     }
-    view = _HostView(mounted, home, layered, mounts)
+    view = _HostView(mounted, home, layered, mounts, [path for path in sealed if not os.path.lexists(HOST_ROOT + path)])
     for name in os.listdir(HOST_ROOT):
         if name not in _NEW:
             view.expose("/" + name)
@@ -143,6 +143,10 @@ def change_root(
     for path in hidden:
         if os.path.lexists(HOST_ROOT + path):
             _mask_path(path, HOST_ROOT + path)
+    sealed = _replace_missing_dirs(sealed)
+    for path in layered:
+        with suppress(OSError):  # the start of the process reports it
+            os.makedirs(path, exist_ok=True)
     if read_only:  # before the bind mounts of `_seal`, which inherit that
         copies = [volume for volume in mounts if volume.is_copy]
         for path in (*view.overlays, *(volume.target for volume in (*file_volumes, *copies))):
@@ -247,6 +251,18 @@ def _mask_path(path: str, shown: str) -> None:
         elif path == shown and not os.path.lexists(path):  # the host may create it later
             os.close(os.open(path, os.O_CREAT | os.O_WRONLY, 0o600))
         kernel.mount(source, shown, flags=kernel.MS_BIND)
+
+
+def _replace_missing_dirs(sealed: Mapping[str, Sequence[str]]) -> dict[str, Sequence[str]]:
+    """Returns the sealed directories, with its parent in place of each that neither the host nor an overlay has."""
+    existing = {}
+    for path, names in sealed.items():
+        if os.path.lexists(HOST_ROOT + path):
+            existing[path] = names
+        elif (parent := os.path.dirname(path)) not in sealed:
+            with suppress(OSError):  # workloads cannot list it either
+                existing[parent] = os.listdir(HOST_ROOT + parent)
+    return existing
 
 
 def _seal(directory: str, names: Collection[str], *, read_only: bool) -> None:
@@ -368,18 +384,23 @@ def _make_mount_point(volume: Volume, path: str) -> None:
 class _HostView:
     """Exposes the host's files at the same paths. `mounted` are the host's mount points; `volumes` are mounted later.
 
+    `layered` is the argument of `change_root`. The `missing` directories are created if they are in an overlay.
+
     Attributes:
         overlays: The paths of the overlays.
         hidden: Sockets and pipes, which a workload could write to even on a read-only mount.
     """
 
-    def __init__(self, mounted: set[str], home: str, layered: Sequence[str], volumes: list[Volume]) -> None:
+    def __init__(
+        self, mounted: set[str], home: str, layered: Sequence[str], volumes: list[Volume], missing: Sequence[str]
+    ) -> None:
         self.overlays: list[str] = []
         self.hidden: list[str] = []
         self._mounted = mounted
         self._home = home
         self._volumes = volumes
         self._layered = layered
+        self._missing = missing
         self._leading = {parent for path in (home, *layered) for parent in _list_ancestors(path)}
         self._used = {path for path in mounted if path in _SYSTEM or path in self._leading}
 
@@ -448,7 +469,7 @@ class _HostView:
         for volume in self._volumes:
             if volume.target.startswith(path + "/") and not _fits(volume, HOST_ROOT + volume.target):
                 _make_mount_point(volume, f"{directory}/upper{volume.target.removeprefix(path)}")
-        for needed in (os.path.dirname(self._home), *self._layered):
+        for needed in (os.path.dirname(self._home), *self._layered, *self._missing):
             if needed.startswith(path + "/"):
                 os.makedirs(f"{directory}/upper{needed.removeprefix(path)}", exist_ok=True)
         return _mount_overlay(directory, HOST_ROOT + path, path)

@@ -13,6 +13,8 @@ from typing import NamedTuple
 
 _TICK_NS = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
+_SIGTIMEDWAIT = {"x86_64": "128"}
+"""The number of the system call rt_sigtimedwait, where it is not the generic one."""
 
 
 class Process(NamedTuple):
@@ -90,3 +92,28 @@ def read_process(pid: int, directory: str = "/proc") -> Process | None:
     except OSError:
         return None
     return Process(int(fields[1]), sum(map(int, fields[11:15])) * _TICK_NS, int(fields[21]) * _PAGE_BYTES)
+
+
+def handles_signal(pid: int, number: int) -> bool:
+    """Returns whether a process catches, blocks or waits for a signal. The kernel drops any other signal to a process 1.
+
+    During sigtimedwait, as in tini, the awaited signals count as unblocked. So the wait is looked for before and after the masks.
+    """
+    directory = f"/proc/{pid}"
+    with suppress(OSError):  # it has exited
+        if _is_waiting_for_signals(directory):
+            return True
+        with open(f"{directory}/status", errors="replace") as file:
+            masks = [int(line.split()[1], 16) for line in file if line.startswith(("SigBlk:", "SigCgt:"))]
+        return any(mask >> (number - 1) & 1 for mask in masks) or _is_waiting_for_signals(directory)
+    return True
+
+
+def _is_waiting_for_signals(directory: str) -> bool:
+    """Either file may be missing, or say nothing: one needs the right to trace the process, and one the kernel's symbols."""
+    with suppress(OSError), open(f"{directory}/syscall") as file:
+        if file.read().partition(" ")[0] == _SIGTIMEDWAIT.get(os.uname().machine, "137"):
+            return True
+    with suppress(OSError), open(f"{directory}/wchan") as file:
+        return "sigtimedwait" in file.read()
+    return False

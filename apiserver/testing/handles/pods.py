@@ -189,16 +189,35 @@ class AsyncPods:
     @in_cluster_loop
     async def run(
         self,
-        command: Sequence[str | os.PathLike[str]],
+        command: Sequence[str | os.PathLike[str]] | None = None,
         *,
+        entrypoint: Sequence[str | os.PathLike[str]] = (),
+        cmd: Sequence[str | os.PathLike[str]] = (),
+        user: str | int | None = None,
+        path: Sequence[str | os.PathLike[str]] = (),
+        files: Mapping[str, str | os.PathLike[str]] | None = None,
         env: Mapping[str, str] | None = None,
         cwd: str | os.PathLike[str] | None = None,
+        shared: Sequence[str | os.PathLike[str]] = (),
         timeout_s: float = 30.0,
         times: int | None = None,
         optional: bool = False,
     ) -> AsyncRule:
-        """Runs a local command in the place of the containers, each time that one of them starts. See `Pods.run`."""
-        rule = self._pods.get().run(command, env=env, cwd=cwd, timeout_s=timeout_s, times=times, optional=optional)
+        """Runs the containers with the host's programs, each time that one of them starts. See `Pods.run`."""
+        rule = self._pods.get().run(
+            command,
+            entrypoint=entrypoint,
+            cmd=cmd,
+            user=user,
+            path=path,
+            files=files,
+            env=env,
+            cwd=cwd,
+            shared=shared,
+            timeout_s=timeout_s,
+            times=times,
+            optional=optional,
+        )
         return AsyncRule(self._caller, rule)
 
     @in_cluster_loop
@@ -528,29 +547,48 @@ class Pods:
     @checked
     def run(
         self,
-        command: Sequence[str | os.PathLike[str]],
+        command: Sequence[str | os.PathLike[str]] | None = None,
         *,
+        entrypoint: Sequence[str | os.PathLike[str]] = (),
+        cmd: Sequence[str | os.PathLike[str]] = (),
+        user: str | int | None = None,
+        path: Sequence[str | os.PathLike[str]] = (),
+        files: Mapping[str, str | os.PathLike[str]] | None = None,
         env: Mapping[str, str] | None = None,
         cwd: str | os.PathLike[str] | None = None,
+        shared: Sequence[str | os.PathLike[str]] = (),
         timeout_s: float = 30.0,
         times: int | None = None,
         optional: bool = False,
     ) -> Rule:
-        """Runs a local command in the place of the containers, each time that one of them starts.
+        """Runs the containers with the host's programs, each time that one of them starts.
 
-        Use it to test your own programs from their manifests. The process gets the container's variables and volumes, the
-        pod's network, and the rights of the pod's ServiceAccount. The cluster enforces RBAC from then on. The exit code, the
-        output, the termination message and the ports of the process are those of the container.
+        Use it to test your own programs from their manifests. Without `command`, a container runs as written: its own
+        `command` and `args` are process 1, and its probes, hooks and memory limit apply as on a node. The other arguments
+        then stand for its image.
 
-        One rule starts at most 100 processes, plus its `times`. If a container needs another, the test fails with
-        `SimulationError`.
+        The process gets the container's variables, volumes and user, the pod's network, and the rights of the pod's
+        ServiceAccount. The cluster enforces RBAC from then on. What the process writes outside its volumes is gone with it.
+        Its exit code, its output, its termination message and its ports are those of the container.
+
+        One rule starts at most 100 processes, plus its `times`. If a container needs another, or has no command from anywhere,
+        the test fails with `SimulationError`.
 
         Args:
-            command: The executable and its arguments. The container's arguments replace an argument "{args}", or follow an
-                executable that has no arguments. `{kubeconfig}` becomes the path of a kubeconfig.
+            command: An executable of the test's own, and its arguments. The container's arguments replace an argument "{args}",
+                or follow an executable that has no arguments. `{kubeconfig}` becomes the path of a kubeconfig.
+            entrypoint: The image's ENTRYPOINT, which the container's `command` replaces.
+            cmd: The image's CMD, which the container's `command` or `args` replace.
+            user: The image's USER, such as 1001, "1001:1001" or "redis", which `runAsUser` replaces. By default, it is the
+                user of the test.
+            path: Directories of the host that come before the test's PATH.
+            files: The image's files: a file or directory of the host for each path in the container, such as
+                `{"/app": "src"}`. The container changes only its own copy.
             env: Additional environment variables. `{kubeconfig}` works here too.
-            cwd: The working directory: a mount path of the container, or else a directory of the host. By default, it is the
-                container's `workingDir` if that is in a volume, and otherwise the directory of the test.
+            cwd: The working directory: a path in `files` or in a volume, or else a directory of the host. By default, it is
+                the directory of the test. The `workingDir` of a container that runs as written replaces it.
+            shared: Files and directories of the host that the process may change. A path below the temporary directory
+                needs no entry if it is an argument, the value of a flag or of `env`, or `cwd`.
             timeout_s: How long a virtual clock waits for one process to exit, or for a server to be ready, in real seconds.
             times: The number of pods that take the rule. By default, all do. See `Pods`.
             optional: Whether to allow that no process starts. Otherwise that raises `UnusedFaultError`.
@@ -562,10 +600,22 @@ class Pods:
             OperatorStartError: There is no such executable. It is a ValueError.
             RuntimeError: The host has no user namespaces. `find_run_obstacle` tells that beforehand.
             TypeError: `command` is not a list.
-            ValueError: `cwd` is a relative path that does not exist.
+            ValueError: A path does not exist, `user` is invalid, or `command` is combined with `entrypoint` or `cmd`.
         """
         rule = self._caller.call(
-            self._pods.run, command, env=env, cwd=cwd, timeout_s=timeout_s, times=times, optional=optional
+            self._pods.run,
+            command,
+            entrypoint=entrypoint,
+            cmd=cmd,
+            user=user,
+            path=path,
+            files=files,
+            env=env,
+            cwd=cwd,
+            shared=shared,
+            timeout_s=timeout_s,
+            times=times,
+            optional=optional,
         )
         return Rule(self._caller, rule)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING, Protocol
 
 from apiserver.errors import ORDINARY_ERRORS
+from apiserver.testing.local_backend.pod_storage import PodStorage
 from kvcluster.support.concurrency.tasks import finish_all
 
 if TYPE_CHECKING:
@@ -59,6 +60,7 @@ class Operators:
         attached: The operators that have run since the start or the last restore.
         replicas: The blocks that follow the pods of a Deployment now. Those of one Deployment share the calls of its Services.
         probed_deployments: The Deployments, as "NAMESPACE/NAME", of which a process has accepted the connection of a probe.
+        storage: The files in the volumes of their processes.
         network: The `PodNetwork` between their processes, while any of them uses it.
         attempts: The failed connections in that network since the start or the last restore; None if there was no network.
     """
@@ -67,6 +69,7 @@ class Operators:
         self.attached: list[AttachedOperator] = []
         self.replicas: list[AttachedReplica] = []
         self.probed_deployments: set[str] = set()
+        self.storage = PodStorage()
         self.network: object = None
         self.attempts: Attempts | None = None
         self._unreported_exit: AssertionError | None = None
@@ -101,8 +104,11 @@ class Operators:
             raise error
 
     async def close(self) -> None:
-        """Kills the processes of all operators."""
-        await finish_all(*(operator.close() for operator in self.attached), expected=ORDINARY_ERRORS)
+        """Kills the processes of all operators, and removes the files of their volumes."""
+        try:
+            await finish_all(*(operator.close() for operator in self.attached), expected=ORDINARY_ERRORS)
+        finally:
+            self.storage.close()
 
     async def close_for_restore(self) -> None:
         """Kills the processes, and keeps only the operators that must start again. Raises AssertionError if one has exited."""

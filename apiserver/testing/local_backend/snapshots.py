@@ -65,7 +65,7 @@ class ClusterSnapshots:
             raise RuntimeError("a cluster with an external store has no snapshots")
         async with self._planes.restoring:
             state = await self._planes.current.save()
-        return state._replace(kubeconfig=self._endpoint.save_files())
+        return state._replace(kubeconfig=self._endpoint.save_files(), volume_files=self._operators.storage.save())
 
     async def restore(self, snapshot: ClusterSnapshot) -> None:
         """Replaces the cluster by a new one with the state of a snapshot. Its address and its credentials stay.
@@ -110,6 +110,7 @@ class ClusterSnapshots:
                 self._virtual_clock.rewind(snapshot.clock)
             await store.snapshots.restore_keyspace(snapshot.store)
             self._endpoint.restore_files(snapshot.kubeconfig)
+            self._operators.storage.restore(snapshot.volume_files)
             plane = self._planes.build(store.client())
             await plane.start(snapshot, logs_requests=old_plane.builtin.fault_injector is not None)
             self._renewed_tokens.renew_after_restore()

@@ -11,16 +11,13 @@ Services lead to    their target ports               their target ports         
 from __future__ import annotations
 
 import asyncio
-import os
-import tempfile
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from apiserver.client import Object
 from apiserver.nodes.stand_ins import Dial
-from apiserver.objects import api
 from apiserver.sandbox.host_pod import find_host_pod_obstacle
 from apiserver.testing.operator.services import DEFAULT_CERT_DIR, DEFAULT_PORT, PodServices
 from apiserver.testing.processes.container import (
@@ -28,14 +25,13 @@ from apiserver.testing.processes.container import (
     choose_pod,
     describe_unapplied_fields,
     list_omissions,
-    mounts_token,
     with_template,
 )
-from apiserver.testing.processes.errors import OperatorStartError
 from apiserver.testing.processes.faster_clock import FasterClock
+from apiserver.testing.processes.obstacles import describe_fallbacks
 from apiserver.testing.processes.process import PodProcess
-from apiserver.testing.processes.process_pod import LOCALHOST, ProcessPod, hides
-from apiserver.testing.processes.volumes import Mount
+from apiserver.testing.processes.process_pod import LOCALHOST, ApiRoute, ContainerPlan, ProcessPod
+from apiserver.testing.processes.program import Program
 from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
@@ -55,7 +51,7 @@ NO_KUBECONFIG = (
 )
 
 
-def describe_limitations(deployment: Object | None, executable: str) -> str:
+def describe_limitations(deployment: Object | None) -> str:
     """Returns one sentence on what the operator's process lacks, compared with a pod; "" if nothing."""
     if deployment is None:
         return (
@@ -63,16 +59,15 @@ def describe_limitations(deployment: Object | None, executable: str) -> str:
             f"must listen on port {DEFAULT_PORT} with the certificate in $TMPDIR/{DEFAULT_CERT_DIR}."
         )
     omissions = list_omissions(deployment)
-    for mount in choose_container(deployment["spec"]["template"]).get("volumeMounts") or ():
-        target = os.path.normpath(os.path.join("/", mount["mountPath"]))
-        if target != "/tmp" and hides(target, [executable]):
-            omissions.append(f"volume {mount['name']} is not mounted at {target}, where it would hide the operator")
     if obstacle := find_host_pod_obstacle():
         lacks = (
             "it shares the host's ports, has no in-cluster configuration, and finds volumes only by flags and variables"
         )
         return f"The operator runs without user namespaces ({obstacle}), so {'; '.join([lacks, *omissions])}."
-    return f"In the operator's pod, {', and '.join(omissions)}." if omissions else ""
+    sentences = [f"In the operator's pod, {', and '.join(omissions)}."] if omissions else []
+    if fallbacks := describe_fallbacks():
+        sentences.append(fallbacks[0].upper() + fallbacks[1:])
+    return " ".join(sentences)
 
 
 async def find_address_warning(cluster: LocalBackend, deployment: Object | None) -> str:
@@ -99,11 +94,12 @@ class OperatorPod(ProcessPod):
     Args:
         cluster: The cluster.
         deployment: The operator's Deployment as it is stored, or None.
-        executable: The first word of the operator's command.
+        program: The operator's command.
         log: The file to which the output of all processes is appended.
         pod: The pod whose place they take. By default, it is the Deployment's newest pod at the first `start`.
         route: Connects the calls of the pod's Services. By default, they lead to this pod's process.
         network: The network that the pod joins, or None.
+        warn: Gets the warnings for the test.
 
     Attributes:
         webhook_problem: Why the webhooks of the process do not respond yet, as a sentence; "" once they have.
@@ -111,25 +107,23 @@ class OperatorPod(ProcessPod):
         credentials_hint: Sentences with the way out for a process that has sent no request; "" if it has a kubeconfig.
     """
 
-    title = "the operator's pod"
-
     def __init__(
         self,
         cluster: LocalBackend,
         deployment: Object | None,
-        executable: str,
+        program: Program,
         log: Path,
         pod: Object | None = None,
         route: Dial | None = None,
         *,
-        network: PodNetwork | None = None,
+        network: PodNetwork | None,
+        warn: Callable[[str], object],
     ) -> None:
-        super().__init__(cluster, log, network)
+        super().__init__(cluster, program, log, network, warn)
         self.webhook_problem = ""
         self.has_webhooks = False
         self.credentials_hint = ""
         self._deployment = deployment
-        self._executable = executable
         self._pod = pod
         self._owns_pod = pod is not None
         self._route = route or self.dial
@@ -138,14 +132,14 @@ class OperatorPod(ProcessPod):
     @property
     def limitations(self) -> str:
         """One sentence on what the process lacks, compared with a pod; "" if nothing."""
-        return describe_limitations(self._deployment, self._executable)
+        return describe_limitations(self._deployment)
 
     @property
     def unapplied_fields(self) -> str:
         """One sentence on the fields of the Deployment that do not apply under `run_operator`; "" if there are none."""
         if self._deployment is None:
             return ""
-        return describe_unapplied_fields(self._deployment, calls_probes=not find_host_pod_obstacle())
+        return describe_unapplied_fields(self._deployment, calls_probes=True, is_isolated=not find_host_pod_obstacle())
 
     @property
     def blocking_webhook(self) -> str:
@@ -155,20 +149,18 @@ class OperatorPod(ProcessPod):
     @property
     def needs_host_port(self) -> bool:
         """Whether the webhooks listen on a fixed port of the host, so that no other run may take place meanwhile."""
-        return self.has_webhooks and not self._is_isolated
+        return self.has_webhooks and not self.has_own_network
 
     async def start(
         self,
         name: str,
-        command: Sequence[str],
-        env: Mapping[str, str],
         kubeconfig: dict[str, Any],
         clock: FasterClock | None = None,
     ) -> PodProcess:
         """Starts a process, and begins to check that its webhooks respond. See `ProcessPod.start`."""
         services = self._services or await self.open()
         self.has_webhooks = await self.serves_webhooks()
-        process = await super().start(name, command, env, kubeconfig, clock)
+        process = await super().start(name, kubeconfig, clock)
         self.credentials_hint = "" if process.has_kubeconfig else NO_KUBECONFIG
         self.webhook_problem = "its webhooks have not been called yet" if self.has_webhooks else ""
         self._tasks.keep_running(partial(self._await_webhooks, services), "wait for the operator's webhooks")
@@ -183,27 +175,27 @@ class OperatorPod(ProcessPod):
         pod = None
         if self._deployment is not None:
             if self._pod is None:
-                pods = await self._cluster.api_server.registry.list_cached(
+                pods = await self.cluster.api_server.registry.list_cached(
                     "pods", self._deployment["metadata"]["namespace"]
                 )
                 self._pod = choose_pod(self._deployment, pods)
             pod = with_template(self._pod, self._deployment["spec"]["template"])
             is_isolated = not await asyncio.to_thread(find_host_pod_obstacle)
-            await self._enter(pod, choose_container(pod), self._directory / "volumes", is_isolated=is_isolated)
-        self._services = PodServices(self._cluster, pod, self._address, self._route, self.dial)
+            await self.enter(
+                ContainerPlan(
+                    pod,
+                    choose_container(pod),
+                    "the operator's pod",
+                    ApiRoute.DIRECT,
+                    is_isolated,
+                    self._owns_pod,
+                    needs_token=True,
+                )
+            )
+        self._services = PodServices(self.cluster, pod, self.address, self._route, self.dial)
         self._cleanup.callback(self._services.close)
         await self._services.open(self._directory)
         return self._services
-
-    def _check_token(self, pod: api.Pod) -> None:
-        if not mounts_token(pod):
-            raise OperatorStartError(
-                "the operator's pod has no token: automountServiceAccountToken is false, and no volume or variable provides one"
-            )
-
-    def _list_own_mounts(self) -> list[Mount]:
-        # Developers keep certificates there for `make run`, which an operator that makes its own would overwrite.
-        return [Mount(tempfile.mkdtemp(dir=self._directory), f"/tmp/{os.path.dirname(DEFAULT_CERT_DIR)}", False)]
 
     async def _await_webhooks(self, services: PodServices) -> None:
         interval_s = WEBHOOK_POLL_S

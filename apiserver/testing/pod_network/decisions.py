@@ -14,6 +14,7 @@ from urllib.parse import urlsplit
 
 from apiserver.client import key_of
 from apiserver.objects import api
+from apiserver.objects.meta import is_condition_true
 from apiserver.objects.semantics.network_policies import DNS_PORT, Party, Policies, Route, list_served_ports
 from apiserver.objects.semantics.routing import (
     Builtin,
@@ -135,9 +136,15 @@ class Decider:
         node, link = route.destination.node, facts.links.get(address)
         if link is not None and link.pod is not None:
             # If the node has failed, the router drops the packets. The flow keeps a repeated SYN from getting another endpoint.
-            return Delivery(destination, link, port, _explain_refusal(link, port, protocol))
+            return Delivery(
+                destination, link, port, _explain_refusal(link, facts.find_latest(link.pod), port, protocol)
+            )
         if node and facts.has_node_failed(node):
             return Failure(destination, explain_failed_node(self._name_host(address), node), Reaction.HANG)
+        for pod in facts.view.list_pods_at(address) if route.destination.namespace else ():
+            if awaited := _find_awaited_init_container(pod):
+                cause = f"{self._name_host(address)} is still waiting for the init container {awaited}"
+                return Failure(destination, cause, Reaction.REFUSE)
         if route.destination.namespace:
             cause = (
                 f"{self._name_host(address)} is only simulated, so it has no ports; give it a process with the rule run"
@@ -203,15 +210,31 @@ def explain_failed_node(host: str, node: str) -> str:
     return f"the node {node} has failed" if host == f"node/{node}" else f"{host} is on the failed node {node}"
 
 
-def _explain_refusal(link: Link, port: int, protocol: str) -> str:
-    assert link.pod is not None
+def _explain_refusal(link: Link, pod: api.Pod, port: int, protocol: str) -> str:
     cause = f"nothing listens on port {port}/{protocol} of {link.name}"
-    spec = link.pod["spec"]
+    spec = pod["spec"]
     declared = [each for each in list_served_ports(spec) if each["containerPort"] == port]
+    awaited = _find_awaited_init_container(pod)
     for container in (*spec["containers"], *(spec.get("initContainers") or ())):
         if container["name"] not in link.containers and any(each in declared for each in container.get("ports") or ()):
+            if awaited not in ("", container["name"]):
+                return f"{cause}, whose container {container['name']} is still waiting for the init container {awaited}"
             return f"{cause}, whose container {container['name']} is only simulated"
+    if awaited:
+        return f"{cause}, which is still waiting for the init container {awaited}"
     return f"{cause} at the pod's address"
+
+
+def _find_awaited_init_container(pod: api.Pod) -> str:
+    """Returns the name of the init container or the sidecar that keeps the later containers from starting, or ""."""
+    if is_condition_true(pod, "Initialized"):
+        return ""
+    statuses = {status["name"]: status for status in (pod.get("status") or {}).get("initContainerStatuses") or ()}
+    for container in pod["spec"].get("initContainers") or ():
+        status = statuses.get(container["name"], {})
+        if not status.get("started" if container.get("restartPolicy") == "Always" else "ready"):
+            return container["name"]
+    return ""
 
 
 def _read_relay(url: str) -> Endpoint:

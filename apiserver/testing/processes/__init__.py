@@ -2,20 +2,24 @@
 
 process_pod     the pod: it starts and kills a process, with the container's variables, volumes and network
 process         the command as a subprocess that is never orphaned
-supervision     passes a kubelet's signals and probes on to a process
+supervision     passes a kubelet's signals, probes and hooks on to a process
 readiness       says whether a process is ready, and which process gets the call of a webhook
 liveness        says when the startup and liveness probes restart it
 output_pipe     appends the output of a process to its file
 output          follows these files
 launcher        the pod rule `run`: one process for each run of a container
-command_pod     the pod of such a process
-working_dir     its working directory
-exec_command    runs the command of an exec beside it
+program         what the test says about the program: its own command, or what stands for an image
+container_spec  the container that the sandbox is to start
+host_paths      which of the host's files it shares, where it starts, and how it reaches its program
+toolchains      the variables and caches of the host's toolchains, and the data of coverage.py
+pod_home        what the containers of a pod share
+checks          calls probes and hooks
+exec_command    runs a command in the container
 obstacles       why a host cannot run such a process
 container       what a pod's spec says: the container, its arguments and its mounts
 volumes         the pod's volumes, as files that follow their objects
 token_secrets   gives each process its own token where the pod reads one from a Secret
-environment     the private HOME of a process, and the variables that it inherits
+environment     the variables that a process inherits, and its private HOME
 threads         whether its threads need a CPU, and how long they have waited for one
 usage           its CPU time and memory
 faster_clock    speeds up its timers with libfaketime

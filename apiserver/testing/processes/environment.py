@@ -1,4 +1,4 @@
-"""The environment of a user's command: that of this process, without anything that leads to another cluster.
+"""The variables that a user's command inherits, and its HOME.
 
 Many clients fall back to `~/.kube/config`, so the command gets a private HOME, in which that file is the run's or is missing.
 """
@@ -13,8 +13,8 @@ from typing import Any
 
 from apiserver.sandbox.home_dir import TOOL_PATHS
 from apiserver.testing.client_env.renewed_tokens import RenewedToken, write_renewed_kubeconfig
+from apiserver.testing.processes.toolchains import select_variables
 from kvcluster.support.files.private_files import write_private_file
-from kvcluster.support.files.user_files import read_file
 
 CLUSTER_VARIABLES = re.compile(r"KUBE(?!_FEATURE_|BUILDER_)|K8S_|HELM_KUBE|ETCDCTL_")
 """The beginnings of the variables that name a cluster or its credentials. KUBE_FEATURE_* are client-go's feature gates."""
@@ -33,28 +33,15 @@ CACHE_VARIABLES = {"XDG_CACHE_HOME": ".cache", "GOPATH": "go"}
 """The variables that lead to a cache that does not exist yet. Otherwise each process would fill one of its own."""
 
 
-def list_caches() -> list[str]:
-    """Returns the paths on the host that the command's tools may write to, because of HOME or an inherited variable."""
-    named = [value for name, value in os.environ.items() if "CACHE" in name or name in ("GOPATH", "GOCOVERDIR")]
-    return [*filter(os.path.isabs, named), *(os.path.expanduser(f"~/{shared}") for shared in SHARED_PATHS)]
-
-
-def build_go_variables(directory: str) -> dict[str, str]:
-    """Returns the variables with which `go run` keeps its temporary files in `directory`, although TMPDIR is read-only.
-
-    An image would already contain the program. cgo ignores GOTMPDIR, so Go's tools get a TMPDIR that the program does not.
-    """
-    flags = f"""'-toolexec=env "TMPDIR={directory}"' {os.environ.get("GOFLAGS") or _read_saved_go_flags()}"""
-    return {"GOTMPDIR": directory, "GOFLAGS": flags.rstrip()}
-
-
-def _read_saved_go_flags() -> str:
-    """Returns what `go env -w GOFLAGS=…` has saved. Go ignores that if the variable is set."""
-    try:
-        settings = read_file(Path(os.environ.get("GOENV") or os.path.expanduser("~/.config/go/env")))
-    except OSError:
-        return ""
-    return "".join(re.findall(r"^GOFLAGS=(.*)", os.fsdecode(settings), re.MULTILINE)[-1:])
+def inherit_variables(*, inherits_all: bool) -> dict[str, str]:
+    """Returns what toolchains need of this process's variables; or with `inherits_all`, all that lead to no other cluster."""
+    variables = select_variables()
+    if inherits_all:
+        excluded = (CLUSTER_VARIABLES, CERTIFICATE_VARIABLES, DESKTOP_VARIABLES)
+        variables |= {
+            name: value for name, value in os.environ.items() if not any(each.match(name) for each in excluded)
+        }
+    return {**variables, "PYTHONUNBUFFERED": "1"}
 
 
 def write_kubeconfig(directory: Path, kubeconfig: dict[str, Any], token: RenewedToken | None) -> str:
@@ -68,7 +55,7 @@ def write_kubeconfig(directory: Path, kubeconfig: dict[str, Any], token: Renewed
     return str(path)
 
 
-def build_environment(home: Path) -> dict[str, str]:
+def build_environment(home: Path, *, inherits_all: bool = True) -> dict[str, str]:
     """Fills an empty private directory, and returns an environment in which it is HOME. Neither has any credentials."""
     own_home = Path(os.path.expanduser("~"))
     for shared in SHARED_PATHS:
@@ -76,18 +63,12 @@ def build_environment(home: Path) -> dict[str, str]:
             (home / shared).parent.mkdir(parents=True, exist_ok=True)
             (home / shared).symlink_to(own_home / shared)
     is_writable = os.access(own_home, os.W_OK)
-    inherited = {
-        name: value
-        for name, value in os.environ.items()
-        if not any(each.match(name) for each in (CLUSTER_VARIABLES, CERTIFICATE_VARIABLES, DESKTOP_VARIABLES))
-    }
     return {
         **{
             name: str(own_home / cache)
             for name, cache in CACHE_VARIABLES.items()
             if is_writable and not (home / cache).exists()
         },
-        **inherited,
+        **inherit_variables(inherits_all=inherits_all),
         "HOME": str(home),
-        "PYTHONUNBUFFERED": "1",
     }

@@ -6,3 +6,7 @@ class OperatorStartError(ValueError):
 
     For example, its executable or a Secret of its pod is missing.
     """
+
+
+class ProgramError(OperatorStartError):
+    """The test's rule does not fit a container. That is a mistake of the test, and no failure of the container."""

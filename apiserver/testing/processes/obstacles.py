@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from apiserver.sandbox.host_pod import find_host_pod_obstacle
+from apiserver.sandbox.host_pod import find_host_pod_obstacle, find_host_support
 from apiserver.sandbox.pod_link import find_link_obstacle
 from apiserver.sandbox.remedies import find_namespace_remedy
 from kvcluster.support.configuration.argument_types import checked
@@ -33,3 +33,15 @@ def find_run_obstacle(*, needs_network: bool = True) -> str:
     if needs_network and (obstacle := find_link_obstacle()):
         return f"the processes of the rule run cannot reach each other, because {obstacle}"
     return ""
+
+
+def describe_fallbacks() -> str:
+    """Returns a warning about what a container lacks on this host, although it runs; "" if it lacks nothing."""
+    support, clauses = find_host_support(), []
+    if not support.has_overlays:
+        clauses.append("it has no overlays, so the host's files are read-only, except for /tmp and HOME")
+    if not support.has_own_processes:
+        clauses.append(
+            "it cannot mount /proc, so the host's processes are visible, and hooks that execute a command are assumed to succeed"
+        )
+    return f"containers are limited on this host: {'; and '.join(clauses)}." if clauses else ""

@@ -1,11 +1,16 @@
-"""Three programs around one Redis: `migrate` prepares it, `web` takes orders, and `worker` ships them."""
+"""Three programs around one Redis: `migrate` prepares it, `web` takes orders, and `worker` ships them.
+
+A fourth, `load`, keeps asking the web server for the orders.
+"""
 
 import json
 import os
+import signal
 import socket
 import sys
 import time
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from urllib.request import urlopen
 
 RETRY_S = 0.2
 
@@ -70,6 +75,7 @@ class Handler(BaseHTTPRequestHandler):
 
     def respond(self, status, body):
         self.send_response(status)
+        self.send_header("Pod", socket.gethostname())
         self.end_headers()
         self.wfile.write(json.dumps(body).encode())
 
@@ -78,5 +84,22 @@ def web():
     ThreadingHTTPServer(("", 8080), Handler).serve_forever()
 
 
+def load():
+    """Prints the name of each pod that responds for the first time, and each request that is lost."""
+    pods = set()
+    while True:
+        try:
+            with urlopen("http://web/orders") as response:
+                json.load(response)
+        except (OSError, ValueError) as error:
+            print(f"lost: {error}", flush=True)
+            time.sleep(RETRY_S)
+            continue
+        if response.headers["Pod"] not in pods:
+            pods.add(response.headers["Pod"])
+            print(response.headers["Pod"], flush=True)
+
+
 if __name__ == "__main__":
-    {"migrate": migrate, "web": web, "worker": worker}[sys.argv[1]]()
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit())  # process 1 ignores a signal that it does not handle
+    {"migrate": migrate, "web": web, "worker": worker, "load": load}[sys.argv[1]]()

@@ -24,9 +24,9 @@ IPV4, IPV6 = "10.96.0.0/16", "fd00:10:96::/112"
         ({"resources": {"requests": {"cpu": "1"}}}, {"securityContext": {}}, True, ""),
         ({"readinessProbe": HTTP}, {}, True, ""),
         ({"readinessProbe": HTTP}, {}, False, "readinessProbe."),
-        ({"readinessProbe": EXEC}, {}, True, "readinessProbe."),
+        ({"readinessProbe": EXEC}, {"securityContext": {"runAsUser": 1}}, True, ""),
         ({"startupProbe": HTTP, "livenessProbe": HTTP}, {}, False, "startupProbe, livenessProbe."),
-        ({"startupProbe": EXEC, "livenessProbe": HTTP}, {}, True, "startupProbe."),
+        ({"lifecycle": {"preStop": EXEC}}, {}, False, "lifecycle."),
         ({"resources": LIMITS, "securityContext": NOT_ROOT}, {}, True, "resources.limits, securityContext."),
         ({}, {"resources": LIMITS, "securityContext": NOT_ROOT}, True, "resources.limits, securityContext."),
     ],
@@ -47,7 +47,7 @@ def test_the_report_names_the_fields_that_do_not_apply():
     manifests[1]["spec"]["template"]["spec"]["containers"][0].update(livenessProbe=EXEC, resources=LIMITS)
     with (
         LocalCluster(apply=manifests) as kube,
-        pytest.raises(AssertionError, match="do not apply to its process: livenessProbe, resources.limits."),
+        pytest.raises(AssertionError, match="do not apply to its process: resources.limits."),
     ):
         kube.run_operator(["false"]).start()
 

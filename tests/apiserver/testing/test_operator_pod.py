@@ -18,8 +18,10 @@ import yaml
 
 from apiserver import LocalCluster
 from apiserver.testing.operator import operator_pod
+from apiserver.testing.processes import container_spec
 from apiserver.testing.processes.container import fill_arguments, find_arguments
 from apiserver.testing.processes.errors import OperatorStartError
+from tests.apiserver.testing import replicas
 from tests.apiserver.testing.operator_pods import CERTIFICATE, MANIFESTS, PAIR, create_site, install
 from tests.apiserver.testing.operator_pods import free_port as free_port
 from tests.apiserver.testing.operator_pods import manager as manager
@@ -71,20 +73,20 @@ def test_the_process_has_what_its_deployment_says_also_after_a_restart(
 
 
 @pytest.mark.integration
-def test_mount_points_exist_only_in_the_pod_and_other_files_are_the_hosts(
+def test_mount_points_exist_only_in_the_pod_and_only_shared_files_are_the_hosts(
     kube: LocalCluster, namespaces: None, manager: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
     install(kube, has_webhook=False)
     monkeypatch.chdir(tmp_path)
+    (results := tmp_path / "results").mkdir()
     own = f"/tmp/no-such-operator-{os.getpid()}"
     script = f"""
-        cat /no-such-operator.yaml >result
-        ls -A /var/lib/no-such-operator >>result
-        touch /etc/no-such-operator/new || echo ", read-only" >>result
-        touch {own} && exec ./manager"""
-    with kube.run_operator(["sh", "-c", script]):
-        assert (tmp_path / "result").read_text() == "first, read-only\n"
-        for path in (own, "/no-such-operator.yaml", "/etc/no-such-operator", "/var/lib/no-such-operator"):
+        cat /no-such-operator.yaml >results/seen
+        touch /etc/no-such-operator/new || echo ", read-only" >>results/seen
+        touch {own} lost && exec {manager[0]}"""
+    with kube.run_operator(["sh", "-c", script], shared=[results]):
+        assert (results / "seen").read_text() == "first, read-only\n"
+        for path in (own, "lost", "/no-such-operator.yaml", "/etc/no-such-operator", "/var/lib/no-such-operator"):
             assert not os.path.lexists(path)
 
 
@@ -93,10 +95,10 @@ def test_a_symlink_at_a_sub_path_does_not_mount_the_hosts_files_after_a_restart(
     kube: LocalCluster, namespaces: None, manager: list[str], tmp_path: Path
 ):
     install(kube, has_webhook=False)
-    mount = {"name": "node", "mountPath": "/no-such-data", "subPath": "data"}
+    mount = {"name": "scratch", "mountPath": "/no-such-data", "subPath": "data"}
     patch = {"spec": {"template": {"spec": {"containers": [{"name": "manager", "volumeMounts": [mount]}]}}}}
     kube.patch("deployment/operator", patch, namespace="system", patch_type="strategic")
-    script = f"cd /var/lib/no-such-operator; mv data old; ln -s {tmp_path} data; exec {manager[0]}"
+    script = f"cd /tmp; mv data old; ln -s {tmp_path} data; exec {manager[0]}"
     with (
         kube.run_operator(["sh", "-c", script]) as operator,
         pytest.raises(OperatorStartError, match="escapes its volume"),
@@ -105,31 +107,16 @@ def test_a_symlink_at_a_sub_path_does_not_mount_the_hosts_files_after_a_restart(
 
 
 @pytest.mark.integration
-def test_an_operator_cannot_delete_the_hosts_temporary_files(
-    kube: LocalCluster, namespaces: None, manager: list[str], tmp_path: Path
+def test_an_operator_neither_finds_nor_replaces_the_certificate_of_the_developer(
+    kube: LocalCluster, namespaces: None, monkeypatch: pytest.MonkeyPatch
 ):
-    install(kube, has_webhook=False)
-    with tempfile.TemporaryDirectory(dir="/tmp") as directory:
-        (other := Path(directory, "other")).write_text("kept\n")
-        script = f"""
-            ls -A "$TMPDIR" >{tmp_path}/result
-            cd /tmp; rm {other.parent.name}/other; cat {other.parent.name}/other >>{tmp_path}/result
-            rm -r {other.parent.name}  # in a crowded /tmp, this removes a symlink of the pod
-            exec {manager[0]}"""
-        with kube.run_operator(["sh", "-c", script]):
-            assert (tmp_path / "result").read_text() == "k8s-webhook-server\nkept\n"
-        assert other.read_text() == "kept\n"
-
-
-@pytest.mark.integration
-def test_a_certificate_that_the_operator_writes_does_not_replace_the_developers(
-    kube: LocalCluster, namespaces: None, manager: list[str], monkeypatch: pytest.MonkeyPatch
-):
-    install(kube, has_webhook=False)
+    replicas.install(kube)
     with tempfile.TemporaryDirectory(dir="/tmp") as directory:  # in place of the developer's k8s-webhook-server
-        monkeypatch.setattr(operator_pod, "DEFAULT_CERT_DIR", f"{os.path.basename(directory)}/serving-certs")
+        monkeypatch.setattr(container_spec, "DEVELOPER_DIRS", [directory])
         (key := Path(directory, "tls.key")).write_text("the developer's")
-        with kube.run_operator(["sh", "-c", f"echo new >{key} && exec {manager[0]}"]):
+        with kube.run_operator(
+            ["sh", "-c", f'test ! -e {key} && echo new >{key} && exec "$@"', "sh", *replicas.command()]
+        ):
             assert key.read_text() == "the developer's"
 
 
@@ -184,13 +171,15 @@ def test_the_operator_can_listen_at_a_local_url(
 
 
 @pytest.mark.integration
-def test_a_volume_that_would_hide_the_working_directory_is_named(
-    kube: LocalCluster, namespaces: None, manager: list[str], caplog: pytest.LogCaptureFixture
+def test_a_volume_covers_the_working_directory_of_an_operator(
+    kube: LocalCluster, namespaces: None, manager: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ):
-    caplog.set_level(logging.INFO, "apiserver.testing")
-    kube.apply(yaml.safe_load(MANIFESTS.replace("PORT", "9443").replace("/var/lib/no-such-operator", os.getcwd())))
-    with kube.run_operator(manager):
-        assert f"volume node is not mounted at {os.getcwd()}" in caplog.text
+    (project := tmp_path / "project").mkdir()
+    monkeypatch.chdir(project)
+    (project / "work").write_text("kept")
+    kube.apply(yaml.safe_load(MANIFESTS.replace("PORT", "9443").replace("/etc/no-such-operator}", f"{project}}}")))
+    with kube.run_operator(["sh", "-c", f"ls; exec {manager[0]}"]) as operator:
+        assert operator.logs().startswith("config\nword\n")
 
 
 @pytest.mark.parametrize("reference", integration_after(1, ["serviceaccount/operator", "deployment/operator"]))

@@ -18,7 +18,8 @@ import pytest
 
 from apiserver.testing.processes.environment import build_environment
 from apiserver.testing.processes.faster_clock import GO_MARKER, LEFTOVERS, find_faster_clock
-from apiserver.testing.processes.process import PodProcess
+from apiserver.testing.processes.process import PodProcess, start_on_host
+from apiserver.testing.processes.program import Program
 from kvcluster.virtual_time.virtual_clock import VirtualClock
 from tests.helpers.repetitions import integration_after
 
@@ -31,7 +32,15 @@ def start(tmp_path: Path) -> Iterator[Start]:
     started: list[PodProcess] = []
 
     def start(*command: str, **options: Any) -> PodProcess:
-        started.append(PodProcess(command, {}, {"of": "the run"}, tmp_path, tmp_path / "log", **options))
+        started.append(
+            start_on_host(
+                Program(command, inherits_all=True, has_port_placeholder=True),
+                {"of": "the run"},
+                tmp_path,
+                tmp_path / "log",
+                **options,
+            )
+        )
         return started[-1]
 
     yield start

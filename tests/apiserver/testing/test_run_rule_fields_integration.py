@@ -74,20 +74,37 @@ def test_a_port_that_has_never_been_open_gets_a_warning(kube: LocalCluster):
 
 
 @pytest.mark.filterwarnings("error")
-def test_a_port_that_opens_within_the_limit_of_the_startup_probe_gets_no_warning(kube: LocalCluster, monkeypatch):
-    monkeypatch.setattr("apiserver.testing.processes.liveness.MAX_STARTUP_WAIT_S", 0.0)
+def test_a_closed_port_holds_the_container_within_the_limit_of_its_startup_probe(kube: LocalCluster):
     kube.pods(name="p").run(["sh", "-c", 'until [ -f /pages/go ]; do sleep 0.1; done; exec "$@"', "sh", *SERVER])
-    main = container(startupProbe=probe("/missing") | {"failureThreshold": 600}, **PAGES)
+    main = container(startupProbe=probe("/") | {"failureThreshold": 600}, **PAGES)
     kube.apply(pod("p", containers=[main], volumes=[{"name": "pages", "emptyDir": {}}]))
-    kube.wait("pod/p", "Ready", timeout_s=WAIT_S)
+    assert not kube.wait("pod/p", "Running", timeout_s=WAIT_S)["status"]["containerStatuses"][0]["started"]
     kube.exec("pod/p", ["touch", "/pages/go"])
-    kube.wait("pod/p", lambda obj: not obj["status"]["containerStatuses"][0]["ready"], timeout_s=WAIT_S)
+    assert kube.wait("pod/p", "Ready", timeout_s=WAIT_S)["status"]["containerStatuses"][0]["started"]
 
 
 def test_a_timeout_is_no_failure_and_an_open_port_starts_the_count_anew():
     closed = record_liveness(Liveness(), ProbeResult("refused", has_connected=False, is_port_closed=True))
     assert (closed.has_port_opened, closed.failures) == (False, 1)
     assert record_liveness(closed, ProbeResult("slow", is_timeout=True)) == Liveness(has_port_opened=True)
+
+
+@pytest.mark.parametrize(
+    ("result", "has_been_ready", "is_computing", "failures"),
+    [
+        (ProbeResult("refused", has_connected=False, is_port_closed=True), False, False, 0),
+        (ProbeResult("refused", has_connected=False, is_port_closed=True), True, True, 0),
+        (ProbeResult("500"), False, True, 0),
+        (ProbeResult("500"), False, False, 1),
+        (ProbeResult("500"), True, True, 1),
+        (ProbeResult("not found", is_error=True), True, False, 0),
+    ],
+)
+def test_a_slow_start_is_no_failure_of_the_liveness_probe(result, has_been_ready, is_computing, failures):
+    assert (
+        record_liveness(Liveness(), result, has_been_ready=has_been_ready, is_computing=is_computing).failures
+        == failures
+    )
 
 
 def test_the_report_of_an_operator_names_its_liveness_probe(kube: LocalCluster):
@@ -119,9 +136,9 @@ def test_a_projected_token_expires_and_is_replaced(kube: LocalCluster):
     assert read("/tokens")["exp"] > first["exp"]
 
 
-@pytest.mark.parametrize(("mount_path", "writable"), [("/data", ""), ("/tmp", "/tmp /tmp/operator-tmp ")])
+@pytest.mark.parametrize(("mount_path", "writable"), [("/data", ""), ("/tmp", "/tmp")])
 def test_a_read_only_root_includes_tmp(kube: LocalCluster, tmp_path, mount_path: str, writable: str):
-    script = 'for d in /tmp $TMPDIR; do touch $d/x 2>/dev/null && printf "$d "; done; touch $OUT/x $HOME/x ${GOTMPDIR:-$OUT}/y'
+    script = 'for d in /tmp $HOME .; do touch $d/x 2>/dev/null && printf "$d "; done; touch $OUT/x ${GOTMPDIR:-$OUT}/y'
     kube.pods(name="p").run(["sh", "-c", script], env={"OUT": str(tmp_path)})
     mounts = [{"name": "scratch", "mountPath": mount_path}]
     main = container(securityContext={"readOnlyRootFilesystem": True}, volumeMounts=mounts)

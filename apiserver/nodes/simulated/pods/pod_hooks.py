@@ -14,6 +14,7 @@ from apiserver.nodes.simulated.containers.behaviors import SUCCESS
 from apiserver.nodes.simulated.containers.command_outcomes import Exit
 from apiserver.nodes.simulated.pods.simulated_pod import SimulatedPod
 from apiserver.nodes.simulated.pods.step_timers import Due
+from apiserver.nodes.stand_ins import StandIn
 from apiserver.objects import api
 
 
@@ -29,20 +30,30 @@ class RunningHook(NamedTuple):
 class PodHooks:
     """The running hooks of one pod."""
 
-    __slots__ = ("_pod", "_running")
+    __slots__ = ("_pod", "_real", "_running")
 
     def __init__(self, pod: SimulatedPod) -> None:
         self._pod = pod
         self._running: list[RunningHook] = []
+        self._real: tuple[tuple[PodAction, StandIn], ...] = ()  # the hooks that the owner of a process runs
 
     def run(self, action: PodAction, now_s: float) -> None:
-        """Simulates a hook.
+        """Simulates a hook, unless the container has a real process.
 
         A sleep action takes its configured time, a command that is predicted to fail returns an error, and other hooks succeed at
         once.
         """
         container = self._pod.machine.trackers[action.name].spec
         handler, end = hook_of(container, action.detail), SUCCESS
+        stand_in = self._pod.find_stand_in(action.name)
+        # An operator's process follows only the termination of its pod, and its owner answers for its postStart hook.
+        if stand_in is not None and (stand_in.command is not None or self._pod.machine.is_terminating):
+            stand_in.is_stopping |= action.detail == "preStop"
+            if stand_in.calls_hooks and "sleep" not in handler:
+                self._real += ((action, stand_in),)
+                if action.detail == "preStop":
+                    stand_in.begin_pre_stop(action.time_s)
+                return
         if prediction := self._pod.behaviors[action.name].predictions.get(action.detail):
             end = prediction.end
         if "sleep" in handler:
@@ -63,6 +74,12 @@ class PodHooks:
 
     def finish_due(self, now_s: float) -> list[PodAction]:
         """Reports the hooks whose time has come to the state machine, and returns their actions."""
+        for action, stand_in in self._real:
+            if action.detail in stand_in.hook_results or stand_in.exit_code is not None:
+                self._real = tuple(other for other in self._real if other[0] is not action)
+                failure = ActionFailure("", "") if stand_in.hook_results.get(action.detail) else None
+                self._pod.machine.finish(action, now_s, failure)
+                return [action]
         if not self._running:
             return []
         ended = [hook for hook in self._running if hook.end_s <= now_s]

@@ -23,7 +23,7 @@ spec:
         workingDir: /data
         volumeMounts: [{name: data, mountPath: /data}]
         readinessProbe:
-          tcpSocket: {port: 6379}
+          exec: {command: [redis-cli, ping]}
   volumeClaimTemplates:
   - metadata: {name: data}
     spec:

@@ -49,6 +49,9 @@ spec:
         ports: [{name: http, containerPort: 8080}]
         readinessProbe:
           tcpSocket: {port: http}
+        lifecycle:
+          preStop:  # the server exits at once on SIGTERM, so its requests must have ended by then
+            exec: {command: [sleep, "2"]}
 ---
 apiVersion: v1
 kind: Service

@@ -22,12 +22,10 @@ from apiserver.explore.reporting.slow_timers import suggest_faster_clock
 from apiserver.explore.results import Exploration, FaultKind, Property
 from apiserver.explore.running.driver import Settings
 from apiserver.explore.running.pool import ClusterPool
-from apiserver.sandbox.host_pod import find_host_pod_obstacle
 from apiserver.testing.access import LocalCluster, backend_of, thread_of
 from apiserver.testing.operator.deployment import choose_deployment
-from apiserver.testing.operator.operator_pod import describe_limitations, find_address_warning
+from apiserver.testing.operator.operator_pod import describe_limitations, describe_unapplied, find_address_warning
 from apiserver.testing.operator.supervisor import build_command
-from apiserver.testing.processes.container import describe_unapplied_fields
 from apiserver.testing.processes.policy_check import find_policy_warning
 from kvcluster.support.concurrency.loop_thread import LoopThread
 from kvcluster.support.predicates import check_callback
@@ -117,9 +115,7 @@ def explore_cluster(
         return conclude_plan(exploration._replace(notes=list(filter(None, notes))), check=check)
     notes.append(describe_limitations(chosen.deployment))
     if chosen.deployment is not None:
-        notes.append(
-            describe_unapplied_fields(chosen.deployment, calls_probes=False, is_isolated=not find_host_pod_obstacle())
-        )
+        notes.append(describe_unapplied(chosen.deployment, calls_probes=False))
     notes += [
         thread_of(kube).run(find_address_warning, backend, chosen.deployment),
         thread_of(kube).run(find_policy_warning, backend, chosen.deployment),

@@ -70,6 +70,11 @@ def describe_limitations(deployment: Object | None) -> str:
     return " ".join(sentences)
 
 
+def describe_unapplied(deployment: Object, *, calls_probes: bool) -> str:
+    """Returns one sentence on the fields of a Deployment that do not apply on this host; "" if there are none."""
+    return describe_unapplied_fields(deployment, calls_probes=calls_probes, is_isolated=not find_host_pod_obstacle())
+
+
 async def find_address_warning(cluster: LocalBackend, deployment: Object | None) -> str:
     """Returns a warning if a real pod would find the API server at an IPv6 address; otherwise "".
 
@@ -139,7 +144,7 @@ class OperatorPod(ProcessPod):
         """One sentence on the fields of the Deployment that do not apply under `run_operator`; "" if there are none."""
         if self._deployment is None:
             return ""
-        return describe_unapplied_fields(self._deployment, calls_probes=True, is_isolated=not find_host_pod_obstacle())
+        return describe_unapplied(self._deployment, calls_probes=True)
 
     @property
     def blocking_webhook(self) -> str:

@@ -116,11 +116,7 @@ def prepare_container(
         of_image |= build_go_variables(of_image, TOOLS_DIR)
     coverage = CoverageData(of_test, paths.host_directory, tools)
     overrides = dict(program.env)
-    if (
-        not coverage.data_file.is_absolute()
-        or not paths.is_kept(str(coverage.data_file))
-        or "COVERAGE_FILE" not in of_test
-    ):
+    if "COVERAGE_FILE" not in of_test or not paths.is_kept(str(coverage.data_file)):
         redirected = coverage.build_variables(TOOLS_DIR)
         of_image |= redirected
         overrides |= {name: value for name, value in redirected.items() if name in overrides}

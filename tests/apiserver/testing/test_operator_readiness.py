@@ -31,7 +31,7 @@ UNKNOWN_PORT = ProbeResult("invalid syntax", has_connected=False)
         ("httpGet", True, True),
         ("tcpSocket", True, True),
         ("grpc", True, True),
-        ("exec", True, False),
+        ("exec", True, True),
         ("httpGet", False, False),
     ],
 )

@@ -30,6 +30,7 @@ INTERNAL = (
     "apiserver.cluster.snapshots.ClusterSnapshot.server",
     "apiserver.cluster.snapshots.ClusterSnapshot.components",
     "apiserver.cluster.snapshots.ClusterSnapshot.store",
+    "apiserver.cluster.snapshots.ClusterSnapshot.volume_files",
     "apiserver.controllers.controller.ControllerContext.resumption",
     "apiserver.controllers.manager.ControllerManager.resume",
     "apiserver.diagnosis.history.History.about",

@@ -49,7 +49,7 @@ def test_long_running_processes_are_children_daemons_or_workers():
 
 
 def test_only_a_parent_or_the_check_of_the_identity_sends_signals():
-    parents = (PROCESS, "apiserver/real_nodes/runtimes/isolation/", "apiserver/sandbox/host_pod_exec.py")
+    parents = (PROCESS, "apiserver/real_nodes/runtimes/isolation/", "apiserver/sandbox/host_pod_init.py")
     assert find(r"os\.kill(pg)?\(", outside=parents) == []
 
 
@@ -73,6 +73,9 @@ OTHER_DIRECTORIES = {
     "apiserver/server/audit/log_file.py": "the parent of a file that the user names",
     "apiserver/explore/reporting/artifacts.py": "always a new directory with mode 0700",
     "apiserver/controllers/volume/local_provisioner.py": "volumes, below a directory that has been checked",
+    "apiserver/nodes/node_files.py": "below the directory of a node, which has been checked",
+    "apiserver/nodes/volumes.py": "below the directory of a pod, which has been checked",
+    "apiserver/testing/local_backend/pod_storage.py": "below a private temporary directory",
     "apiserver/nodes/pods/atomic_writer.py": "volumes, below a directory that has been checked",
     "apiserver/real_nodes/": "below the directory of a node or of containerd, which has been checked",
     "apiserver/sandbox/": "mount points in a pod's own namespace",

@@ -82,6 +82,10 @@ class PodProcess:
             return 128 + signal.SIGTERM
         return code
 
+    async def wait(self) -> None:
+        """Waits until the process has exited."""
+        await self._guard.wait()
+
     @property
     def has_lost_port(self) -> bool:
         """After an exit: whether another process holds one of the ports that were chosen for `{port}`."""

@@ -16,9 +16,9 @@ import pytest
 
 from apiserver import LocalCluster, SimulationError
 from apiserver.sandbox import host_pod
-from apiserver.sandbox.host_pod import HostSupport
 from apiserver.testing.access import backend_of
-from apiserver.testing.processes import checks, container_spec, obstacles, process_pod, toolchains
+from apiserver.testing.processes import toolchains
+from kvcluster.support.process.interpreter import CODE_DIR
 from tests.apiserver.testing import replicas
 from tests.apiserver.testing.operator_pods import namespaces as namespaces
 from tests.helpers.builders import container, pod, pvc, service
@@ -352,9 +352,46 @@ def test_the_hooks_and_exec_probes_of_an_operator_run_once(kube, tmp_path: Path)
 # Other hosts ----------------------------------------------------------------------------------------------------------
 
 
-def test_without_a_proc_of_its_own_a_container_sees_the_host_and_runs_no_hook(kube, monkeypatch):
-    for module in (checks, container_spec, obstacles, process_pod, host_pod):
-        monkeypatch.setattr(module, "find_host_support", lambda: HostSupport("", has_overlays=True))
+REFUSING_GUARD = """
+import errno, os, sys
+sys.path.append({code!r})
+from apiserver.sandbox import host_pod_init, kernel
+mount = kernel.mount
+def refuse(source, target, kind="", flags=0, options=""):
+    if kind == {kind!r}:
+        raise OSError(errno.EPERM, os.strerror(errno.EPERM))
+    mount(source, target, kind, flags, options)
+kernel.mount = refuse
+os._exit(host_pod_init.main())
+"""
+
+
+@pytest.fixture
+def refuse_mounts(monkeypatch: pytest.MonkeyPatch):
+    """A function that makes the kernel seem to refuse one type of file system."""
+
+    def refuse(kind: str) -> None:
+        script = REFUSING_GUARD.format(code=CODE_DIR, kind=kind)
+        monkeypatch.setattr(host_pod, "_COMMAND", [sys.executable, "-I", "-S", "-c", script])
+        host_pod.find_host_support.cache_clear()
+
+    yield refuse
+    host_pod.find_host_support.cache_clear()
+
+
+def test_without_overlays_the_hosts_files_are_read_only(kube, refuse_mounts, project: Path, tmp_path: Path):
+    refuse_mounts("overlay")
+    (out := tmp_path / "out").mkdir()
+    script = f"for d in . /app /tmp $HOME $0 /v; do touch $d/new-{os.getpid()} 2>/dev/null && echo yes || echo no; done"
+    with pytest.warns(UserWarning, match="it has no overlays") as warned:
+        kube.pods().run([*shell(script), out], files={"/app": "."})
+        assert run_to_end(kube, container(**at("/v"))) == ["no", "no", "yes", "yes", "yes", "yes"]
+    assert (os.listdir(project), len(os.listdir(out)), len(warned)) == (["work.py"], 1, 1)
+    assert not os.path.exists(f"/tmp/new-{os.getpid()}")
+
+
+def test_without_a_proc_of_its_own_a_container_sees_the_host_and_runs_no_hook(kube, refuse_mounts):
+    refuse_mounts("proc")
     main = container(
         command=shell(f"test -e /proc/{os.getpid()} && echo visible; sleep 600"),
         lifecycle={"postStart": {"exec": {"command": ["false"]}}},

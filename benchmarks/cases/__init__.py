@@ -3,6 +3,7 @@
 from benchmarks.cases import (
     catch_up,
     compiled,
+    containers,
     crowds,
     features_apiserver,
     features_clients,
@@ -51,6 +52,7 @@ CASES = (
     *startup.CASES,
     resets.CASE,
     network.CASE,
+    containers.CASE,
     features_fixtures.CASE,
     features_clients.CASE,
     mirror.CASE,

@@ -42,6 +42,6 @@ def describe_fallbacks() -> str:
         clauses.append("it has no overlays, so the host's files are read-only, except for /tmp and HOME")
     if not support.has_own_processes:
         clauses.append(
-            "it cannot mount /proc, so the host's processes are visible, and hooks that execute a command are assumed to succeed"
+            "it cannot mount /proc, so the host's processes are visible, and postStart and preStop hooks with exec are assumed"
         )
     return f"containers are limited on this host: {'; and '.join(clauses)}." if clauses else ""

@@ -83,7 +83,7 @@ def run_operator(kube):
 
 def explore(kube):
     kube.apply([*INSTALLATION, deployment("operator", 1, "operator")])
-    kube.explore(create_site, operator=operator, check=False, jobs=2, **({"budget_s": 0.001} if is_quick else {}))
+    kube.explore(create_site, operator=operator, check=False, jobs=2, faults=["429"] if is_quick else None)
 
 figures = {}
 for scenario in (run_operator, start_pods, roll_out, run_operator, explore):  # the first run loads the modules

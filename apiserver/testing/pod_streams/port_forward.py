@@ -74,7 +74,7 @@ class PortForward:
             async with connecting(self._backend.endpoint, pod, "portforward", [PROTOCOL]) as socket:
                 problem = await _copy(socket, port, reader, writer)
         except (LookupError, SpdyError, *ORDINARY_ERRORS) as error:
-            problem = explain_open_files(error.__cause__ or error) or str(error)
+            problem = explain_open_files(error) or str(error)
         if problem:
             log.warning("a connection to port %d of %s failed: %s", self._port, self._reference, problem)
 

@@ -55,7 +55,7 @@ class OutputPipe:
 
     def _follow(self) -> None:
         try:
-            with selectors.DefaultSelector() as selector:
+            with selectors.PollSelector() as selector:  # unlike epoll, it needs no descriptor
                 selector.register(self._reader, selectors.EVENT_READ)
                 while self.copy():
                     selector.select()

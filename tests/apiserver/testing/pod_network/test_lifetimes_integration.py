@@ -1,10 +1,13 @@
 """How long the network of a pod, a flow and an endpoint last."""
 
+import errno
+import subprocess
+import sys
 import time
 
 import pytest
 
-from apiserver import LocalCluster
+from apiserver import LocalCluster, SimulationError
 from apiserver.testing.access import backend_of, thread_of
 from apiserver.testing.pod_network import flows, network
 from apiserver.testing.pod_network.packets import TCP
@@ -135,3 +138,29 @@ def test_with_realistic_delays_a_service_keeps_a_terminating_pod_for_a_second():
         cluster.advance(0.5)
         wait_until(lambda: inspect(cluster, list_chosen) == [new])
         assert time.monotonic() - began_s >= 0.99
+
+
+def test_descriptors_that_do_not_fit_under_the_limit_are_an_error():
+    script = """
+import os, resource, socket
+from apiserver.sandbox.descriptors import receive_descriptors
+from kvcluster.support.sockets.listening import explain_open_files
+sender, receiver = socket.socketpair()
+socket.send_fds(sender, [b"x"], [1] * 30)
+resource.setrlimit(resource.RLIMIT_NOFILE, (20, 20))
+try:
+    receive_descriptors(receiver, 1, 30)
+except OSError as error:
+    os.dup(1)  # those that have arrived are closed
+    print(explain_open_files(error))
+"""
+    assert "may open 20;" in subprocess.check_output([sys.executable, "-c", script], text=True, timeout=WAIT_S)
+
+
+def test_a_process_that_cannot_start_at_the_limit_of_open_files_fails_the_test(kube, monkeypatch):
+    async def fail(*_):
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    monkeypatch.setattr(network, "open_link", fail)
+    with pytest.raises(SimulationError, match="raise that limit with `ulimit -n`"), LocalCluster(nodes=2) as cluster:
+        start_client(cluster)

@@ -453,6 +453,7 @@ def an_event_waits_until_the_advance(kube: LocalCluster) -> None:
 def the_clock_skips_the_delay_of_an_event(kube: LocalCluster) -> None:
     with watch(kube) as events, kube.delay_watches(300):
         add_secret(kube, "login")
+        kube.settle()
         events.readline()
 
 

@@ -30,7 +30,6 @@ UNKNOWN_COMMANDS = {
 }
 """The ends of the commands whose output a simulated node does not know. It rejects them, and invents no result."""
 DIFFERENT = {
-    "non-root-with-root-image": "busybox is a common placeholder, so it starts, and that is recorded as an assumption",
     "read-only-root": "a write to an unknown file succeeds, and that is recorded as an assumption",
     "unknown-runtime-handler": "which handlers a node's runtime has is unknown, so it has them all",
     "too-many-nameservers": "a simulated pod has no resolver, so there is no event about its limits",

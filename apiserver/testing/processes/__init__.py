@@ -13,6 +13,7 @@ container_spec  the container that the sandbox is to start
 host_paths      which of the host's files it shares, where it starts, and how it reaches its program
 toolchains      the variables and caches of the host's toolchains, and the data of coverage.py
 pod_home        what the containers of a pod share
+memory          applies memory limits
 checks          calls probes and hooks
 exec_command    runs a command in the container
 obstacles       why a host cannot run such a process

@@ -29,7 +29,7 @@ from apiserver.testing.processes.toolchains import (
 )
 from kvcluster.support.files.hidden_paths import private_paths
 
-HOME_DIR, KUBECONFIG_DIR = "/.pod/home", "/.pod/kubeconfig"
+HOME_DIR = "/.pod/home"
 TOOLS_DIR = "/.pod/toolchains"
 """The container's private directory for the temporary files of toolchains. It is writable under a read-only root too."""
 DEVELOPER_DIRS = ("/tmp/k8s-webhook-server",)
@@ -107,6 +107,7 @@ def prepare_container(
         if not name.lower().endswith("_proxy") and name not in ("TMPDIR", "PWD", "OLDPWD")
     }
     of_image |= {**of_caches, "HOME": HOME_DIR, "PATH": paths.extend_search_path(build_search_path(program))}
+    _link_into_home(program.shared, Path(home))
     paths.volumes.append(Volume(home, HOME_DIR, security.has_read_only_root))
 
     # The temporary files of toolchains have a place, and the data of coverage reaches the host.
@@ -145,6 +146,15 @@ def prepare_container(
         has_one_user=_has_other_users(pod),
     )
     return PreparedContainer(spec, coverage, paths.local_path)
+
+
+def _link_into_home(paths: Sequence[str], home: Path) -> None:
+    """Gives a private HOME those of the paths that are in the user's home directory."""
+    own = Path(os.path.expanduser("~"))
+    for path in map(Path, paths):
+        if own in path.parents and not os.path.lexists(link := home / path.relative_to(own)):
+            link.parent.mkdir(parents=True, exist_ok=True)
+            link.symlink_to(path)
 
 
 def _has_other_users(pod: api.Pod) -> bool:

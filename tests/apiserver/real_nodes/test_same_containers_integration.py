@@ -171,6 +171,12 @@ CASES = {
         {"hostNetwork": True},
         "node-0 " * 3,
     ),
+    "the hosts of the node": (
+        "head -1 /etc/hosts",
+        {},
+        {"hostNetwork": True},
+        "# Kubernetes-managed hosts file (host network).",
+    ),
     "an alias": (
         "grep alias /etc/hosts",
         {},

@@ -61,7 +61,7 @@ MANIFESTS = """
         - {name: certificate, secret: {secretName: certificate}}
         - {name: settings, configMap: {name: settings}}
         - {name: scratch, emptyDir: {}}
-        - {name: node, hostPath: {path: /var/lib}}
+        - {name: node, csi: {driver: example.com}}
 """
 WEBHOOK = """
 apiVersion: admissionregistration.k8s.io/v1

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 import pytest
 
 from apiserver import LocalCluster
+from kvcluster.support.files.hidden_paths import find_parent_dir
 from tests.apiserver.testing.installations import WITH_KUBECONFIG, installation, mirror
 from tests.apiserver.testing.operator_pods import namespaces as namespaces
 from tests.helpers.repetitions import integration_after_rows
@@ -17,11 +18,11 @@ WAY_OUT = "write {kubeconfig} in an argument or in `env`"
 LIST_CREDENTIALS = """
     echo "variable: ${KUBECONFIG:+set}."
     echo "in HOME: $(find "$HOME" -type f)."
-    echo "files: $(find "$HOME/.." -name config | grep -c .)."
+    echo "files: $(find "$HOME/.." "$PRIVATE" -name config | grep -c .)."
     echo "argument: $(test -f "$0" && echo file)."
     test -s /var/run/secrets/kubernetes.io/serviceaccount/token && exit 3
 """
-"""HOME is in the pod's directory, so `files` counts the kubeconfigs that were written for the process."""
+"""`files` counts the kubeconfigs that the process can see in the private directories of kvcluster."""
 
 
 @pytest.fixture(scope="module")
@@ -47,7 +48,7 @@ def test_a_kubeconfig_is_only_where_the_test_asks_for_it(
     monkeypatch.setenv("KUBECONFIG", "/home/me/.kube/production")
     kube.apply(installation())
     with pytest.raises(AssertionError, match="exited with code 3") as failure:
-        kube.run_operator(["sh", "-c", LIST_CREDENTIALS, argument], env=env).start()
+        kube.run_operator(["sh", "-c", f"PRIVATE='{find_parent_dir()}'{LIST_CREDENTIALS}", argument], env=env).start()
     for line in [*lines, "in HOME: ."]:
         assert line in str(failure.value)
     assert (WAY_OUT in str(failure.value)) == ("files: 0." in lines)

@@ -6,6 +6,7 @@ tests/apiserver/real_nodes/test_same_containers_integration.py has the cases tha
 from __future__ import annotations
 
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -177,6 +178,20 @@ def test_the_home_directory_has_tools_and_caches_but_no_tokens(kube, tmp_path: P
     script = "cd; cat .pyenv/* .aws/* .cargo/* .cache/huggingface/*; touch new .cache/go-build/new .cache/other/new && echo done"
     assert kube.exec("p", shell(script)).stdout.split() == [".pyenv/version", "done"]
     assert [str(path.relative_to(home)) for path in home.rglob("new")] == [".cache/go-build/new"]
+
+
+def test_a_shared_entry_of_the_home_directory_is_in_home(kube, tmp_path: Path, monkeypatch):
+    (settings := tmp_path / "home/.aws").mkdir(parents=True)
+    monkeypatch.setenv("HOME", str(settings.parent))
+    kube.pods().run(shell("touch ~/.aws/new"), shared=[settings])
+    run_to_end(kube)
+    assert os.listdir(settings) == ["new"]
+
+
+def test_the_reference_lists_the_inherited_variables():
+    page = Path(CODE_DIR, "docs/reference/process.md").read_text()
+    names = re.findall(r"`([A-Z][A-Z\d_]+\*?)`", page.partition("| for | variables |")[2].partition("\n\n")[0])
+    assert len(names) > 50 and all(toolchains.INHERITED.fullmatch(name.replace("*", "X")) for name in names)
 
 
 def test_packages_without_bytecode_share_a_cache_for_it(kube, project: Path, tmp_path: Path, monkeypatch):
@@ -392,8 +407,10 @@ def test_without_overlays_the_hosts_files_are_read_only(kube, refuse_mounts, pro
 
 def test_without_a_proc_of_its_own_a_container_sees_the_host_and_runs_no_hook(kube, refuse_mounts):
     refuse_mounts("proc")
+    idle = "import time; open('/tmp/up', 'w'); time.sleep(600)"
     main = container(
-        command=shell(f"test -e /proc/{os.getpid()} && echo visible; sleep 600"),
+        command=shell(f'test -e /proc/{os.getpid()} && echo visible; exec {sys.executable} -S -c "$0"') + [idle],
+        readinessProbe={"exec": {"command": shell("test -e /tmp/up")}, "timeoutSeconds": 100},
         lifecycle={"postStart": {"exec": {"command": ["false"]}}},
     )
     with pytest.warns(UserWarning, match="cannot mount /proc") as warned:

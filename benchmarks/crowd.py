@@ -16,7 +16,7 @@ from kvcluster.wire.blocks import encode_block
 from kvcluster.wire.http2 import Http2
 from kvcluster.wire.plain_requests import RequestStream, ResponseHandler
 
-CONNECTS_AT_ONCE = 250
+CONNECTS_AT_ONCE = 100
 """With more, this client would exceed the 10 s of a TLS handshake on a busy host."""
 PROBE_INTERVAL_S = 0.02
 TIMEOUT_S = 900.0
@@ -43,6 +43,11 @@ class Stream:
 
     def send(self, data: bytes, *, is_last: bool = False) -> None:
         self._connection.http2.outbox.data(self._stream, data, end_stream=is_last)
+
+    def send_and_forget(self, data: bytes) -> None:
+        """Ends the request, and ignores its response."""
+        self.send(data, is_last=True)
+        self._connection.http2.forget(self._stream)
 
     def on_headers(self, headers: dict[bytes, bytes], end_stream: bool) -> None:
         if not headers.get(b":status", b"200").startswith(b"20") or headers.get(b"grpc-status", b"0") != b"0":

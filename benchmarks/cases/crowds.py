@@ -79,7 +79,9 @@ def encode_creates(shape: str, size: Size) -> list[bytes]:
 
 
 async def put_for_half(crowd: Crowd, size: Size) -> None:
-    await crowd.call("POST", "/etcdserverpb.KV/Put", frame_message(pb.PutRequest(key=key_of(size.watchers // 2 - 1))))
+    """Waits for the events only. etcd may report a timeout for this put, and apply it nevertheless."""
+    put = frame_message(pb.PutRequest(key=key_of(size.watchers // 2 - 1)))
+    crowd.open(0, "POST", "/etcdserverpb.KV/Put").send_and_forget(put)
     await crowd.expect(size.watchers // 2)
 
 

@@ -48,6 +48,7 @@ OTHERS = {
     "kvcluster/support/files/private_dir.py PrivateDir.create_file": "a file with mode 0600, in a private directory",
     "kvcluster/support/files/private_dir.py _record": "paths, which it appends to a file with mode 0600",
     "kvcluster/support/files/private_files.py open_private_file": "what all others use",
+    "kvcluster/cluster/processes/reserve.py fill_reserve": "random bytes, which only take up space",
     "kvcluster/support/files/reserved_files.py reserving_file": "nothing: the file stays empty",
 }
 """The functions and packages that create files without `open_private_file`, and what these files contain."""

@@ -1,11 +1,7 @@
 """One budget for the work that all clients of a server cause in a turn of the event loop.
 
 A limit for each connection is not enough: 5,000 connections that stay within theirs would stop the server's timers for seconds.
-
-    if budget.left > 0:
-        budget.spend(work())
-    else:
-        budget.wait(retry, is_small=...)
+Work begins while `left` is above 0, and reports its cost with `spend`. Otherwise it calls `wait`.
 
 Small work, such as one request, overtakes large work. But a part of each turn is for large work, so that neither starves.
 """

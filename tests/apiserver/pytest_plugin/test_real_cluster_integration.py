@@ -359,5 +359,7 @@ def test_cleanup(kube):
     kube.wait("configmap/settings", "deleted")
     with pytest.warns(UserWarning, match="configmap/setings passed at once, and the test has never seen"):
         kube.wait("configmap/setings", "deleted")
+    with pytest.warns(UserWarning, match="configmap/setings did nothing, and the test has never seen"):
+        kube.delete("configmap/setings")
 """
     assert "1 passed" in (report := run_on(kube, tmp_path, suite)), report

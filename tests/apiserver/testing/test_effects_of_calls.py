@@ -118,6 +118,15 @@ def test_a_late_run_restarts_the_container():
         assert pod["status"]["containerStatuses"][0]["restartCount"] == 1
 
 
+def test_a_call_after_a_loop_of_equal_pods_sees_them_all_scheduled():
+    with LocalCluster() as kube:
+        for number in range(5):
+            kube.create(
+                {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": f"p{number}"}, "spec": TEMPLATE["spec"]}
+            )
+        assert [pod["spec"].get("nodeName") for pod in kube.list("pods")] == ["node-0"] * 5
+
+
 class Restless(ObjectController):
     resource = "secrets"
     writes = 0

@@ -14,10 +14,11 @@ import ssl
 from collections.abc import AsyncIterator, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from http import HTTPStatus
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 from urllib.parse import urlencode, urlsplit
 
 import aiohttp
+from aiohttp.client_proto import ResponseHandler
 
 from apiserver.client.responses import build_status_error, decode_body
 from apiserver.client.silence import SilenceDetector
@@ -66,22 +67,30 @@ class _Connector(IdleCheckingConnector, aiohttp.TCPConnector):
 
     Args:
         proxy_url: The connector uses it if it is one of SOCKS5. aiohttp itself supports only HTTP proxies.
-        duplexes: If it is a list, each connection passes through a `Duplex`, which is appended to that list.
+        is_duplex: Whether each connection passes through a `Duplex`. Call `abort` in the end.
     """
 
-    def __init__(self, proxy_url: str, duplexes: list[Duplex] | None) -> None:
+    def __init__(self, proxy_url: str, *, is_duplex: bool = False) -> None:
         super().__init__(limit=0, socket_factory=new_tcp_socket)
         self._proxy_url = proxy_url
-        self._duplexes = duplexes
+        self._is_duplex = is_duplex
+        self._duplexes: list[Duplex] = []
+
+    async def abort(self) -> None:
+        """Breaks all connections. `close` would wait until the server has read everything."""
+        for protocol in list(self._used_protocols):
+            cast("ResponseHandler", protocol).abort()
+        while self._duplexes:
+            await self._duplexes.pop().close()
 
     def _decouple(self, sock: socket.socket) -> socket.socket:
-        if self._duplexes is None:
+        if not self._is_duplex:
             return sock
         self._duplexes.append(Duplex(sock))
         return self._duplexes[-1].inner
 
     async def _wrap_create_connection(self, *arguments: Any, **options: Any) -> Any:
-        if self._duplexes is None:
+        if not self._is_duplex:
             return await super()._wrap_create_connection(*arguments, **options)
         tls = {name: options.pop(name) for name in ("ssl", "server_hostname") if name in options}
         plain, _ = await super()._wrap_create_connection(asyncio.Protocol, **options)
@@ -165,8 +174,7 @@ class HttpTransport:
         self._host = parsed.netloc.rpartition("@")[2]  # for the log, which must not show credentials
         self._connector: _Connector | None = None
         self._session: aiohttp.ClientSession | None = None
-        self._websocket_session: aiohttp.ClientSession | None = None
-        self._duplexes: list[Duplex] = []  # those of the WebSockets
+        self._websockets: list[tuple[_Connector, aiohttp.ClientSession]] = []
 
     @classmethod
     def from_kubeconfig(cls, kubeconfig: Kubeconfig, *, uses_proxy_variables: bool = True) -> HttpTransport:
@@ -225,11 +233,11 @@ class HttpTransport:
 
     @checked
     async def open_websocket(
-        self, path: str, protocols: Sequence[str], *, query: Pairs = (), headers: Pairs = ()
+        self, path: str, protocols: Sequence[str], *, query: Pairs = (), headers: Pairs = (), is_duplex: bool = False
     ) -> aiohttp.ClientWebSocketResponse:
         """Opens a WebSocket with one of these subprotocols, such as that of an exec. `close` breaks its connection.
 
-        What the server has sent can be read even after it has reset the connection.
+        With `is_duplex`, what the server has sent can be read even after a write has failed. That costs a copy of all data.
 
         Raises:
             ServerUnreachableError: The connection failed, or `request_timeout_s` passed.
@@ -237,10 +245,11 @@ class HttpTransport:
         """
         with self._handling_failure("GET", path):
             used = await self._credentials.get()
-            if self._websocket_session is None:
-                self._websocket_session = self._open_session(_Connector(self._proxy_url, self._duplexes))
+            connector = _Connector(self._proxy_url, is_duplex=is_duplex)
+            session = self._open_session(connector)
+            self._websockets.append((connector, session))
             async with asyncio.timeout(self._request_timeout.total):
-                return await self._websocket_session.ws_connect(
+                return await session.ws_connect(
                     self._build_url(path, query),
                     protocols=protocols,
                     headers=_add_credentials(headers, used),
@@ -256,11 +265,10 @@ class HttpTransport:
 
     async def close(self) -> None:
         """Closes all connections, including those of open streams."""
-        while self._duplexes:  # first, because a session waits until its connections have sent everything
-            await self._duplexes.pop().close()
-        if self._websocket_session is not None:
-            await self._websocket_session.close()
-            self._websocket_session = None
+        while self._websockets:
+            connector, session = self._websockets.pop()
+            await connector.abort()
+            await session.close()
         if self._session is not None:
             await self._session.close()
             self._session = None
@@ -333,7 +341,7 @@ class HttpTransport:
     def _ensure_session(self) -> aiohttp.ClientSession:
         # Created lazily, because a session is bound to the running event loop.
         if self._session is None:
-            self._connector = _Connector(self._proxy_url, None)
+            self._connector = _Connector(self._proxy_url)
             self._session = self._open_session(self._connector)
         return self._session
 

@@ -48,7 +48,9 @@ async def execute(
     received = {STDOUT: bytearray(), STDERR: bytearray(), RESULT: bytearray()}
     limit = WaitLimit(timeout_s)
     try:
-        async with limit.enforce(), connecting(backend.endpoint, pod, "exec", [PROTOCOL], query) as socket:
+        # Input that is left over makes kube-apiserver reset the connection, right after the result.
+        opening = connecting(backend.endpoint, pod, "exec", [PROTOCOL], query, is_duplex=input is not None)
+        async with limit.enforce(), opening as socket:
             await _communicate(socket, input, received)
     except TimeoutError:
         name = pod["metadata"]["name"]

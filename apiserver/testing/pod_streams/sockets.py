@@ -24,7 +24,7 @@ class WebSocketTransport(Protocol):
     """The transports that connect over HTTP."""
 
     async def open_websocket(
-        self, path: str, protocols: Sequence[str], *, query: Pairs = (), headers: Pairs = ()
+        self, path: str, protocols: Sequence[str], *, query: Pairs = (), headers: Pairs = (), is_duplex: bool = False
     ) -> ClientWebSocketResponse: ...
 
     async def close(self) -> None: ...
@@ -32,7 +32,13 @@ class WebSocketTransport(Protocol):
 
 @asynccontextmanager
 async def connecting(
-    endpoint: Endpoint, pod: Object, subresource: str, protocols: Sequence[str], query: Pairs = ()
+    endpoint: Endpoint,
+    pod: Object,
+    subresource: str,
+    protocols: Sequence[str],
+    query: Pairs = (),
+    *,
+    is_duplex: bool = False,
 ) -> AsyncIterator[ClientWebSocketResponse]:
     """The end of the block breaks the connection, unless it was closed. Raises StatusError or ServerUnreachableError."""
     path = f"/api/v1/namespaces/{pod['metadata']['namespace']}/pods/{pod['metadata']['name']}/{subresource}"
@@ -49,7 +55,8 @@ async def connecting(
             await socket.close()
 
     try:
-        socket = await transport.open_websocket(path, protocols, query=query, headers=[("User-Agent", TEST_AGENT)])
+        headers = [("User-Agent", TEST_AGENT)]
+        socket = await transport.open_websocket(path, protocols, query=query, headers=headers, is_duplex=is_duplex)
         heartbeat.start(_keep_pinging(socket), "heartbeat of a stream to a pod")
         yield socket
     finally:

@@ -95,10 +95,12 @@ class KubeconfigTransport:
             return await self._transport.stream(method, path, query=query, headers=headers)
 
     async def open_websocket(
-        self, path: str, protocols: Sequence[str], *, query: Pairs = (), headers: Pairs = ()
+        self, path: str, protocols: Sequence[str], *, query: Pairs = (), headers: Pairs = (), is_duplex: bool = False
     ) -> ClientWebSocketResponse:
         with _hiding_credentials():
-            return await self._transport.open_websocket(path, protocols, query=query, headers=headers)
+            return await self._transport.open_websocket(
+                path, protocols, query=query, headers=headers, is_duplex=is_duplex
+            )
 
     async def close(self) -> None:
         await self._transport.close()
@@ -201,10 +203,10 @@ class ScopedTransport(KubeconfigTransport):
         return await super().stream(method, path, query=query, headers=headers)
 
     async def open_websocket(
-        self, path: str, protocols: Sequence[str], *, query: Pairs = (), headers: Pairs = ()
+        self, path: str, protocols: Sequence[str], *, query: Pairs = (), headers: Pairs = (), is_duplex: bool = False
     ) -> ClientWebSocketResponse:
         path, _, query = self._resolve("GET", path, query)
-        return await super().open_websocket(path, protocols, query=query, headers=headers)
+        return await super().open_websocket(path, protocols, query=query, headers=headers, is_duplex=is_duplex)
 
     async def close(self) -> None:
         """Waits for the responses to writes whose callers were cancelled, and closes the connections."""

@@ -84,12 +84,16 @@ def test_a_pod_that_reads_nothing_delays_neither_a_timeout_nor_the_end_of_a_bloc
 
 @contextmanager
 def relaying(kube, monkeypatch, serve):
-    """Leads the next exec through `serve`, which gets the sockets of the client and of the API server."""
+    """Leads the next exec through `serve`, which gets the sockets of the client and of the API server after the upgrade."""
 
     def accept():
         with listener.accept()[0] as client, socket.create_connection(("127.0.0.1", urlsplit(kube.url).port)) as server:
             client.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
             server.sendall(client.recv(65536))
+            head = b""
+            while not head.endswith(b"\r\n\r\n"):
+                head += server.recv(1)
+            client.sendall(head)
             serve(client, server)
 
     with socket.create_server(("127.0.0.1", 0)) as listener:
@@ -117,10 +121,8 @@ def test_the_exit_code_survives_a_reset_because_of_unread_input(kube, monkeypatc
 
 def test_a_quiet_command_has_heartbeats(kube, monkeypatch):
     def withhold_output_until_three_pings(client, server):
-        client.sendall(server.recv(1024, socket.MSG_PEEK).partition(b"\r\n\r\n")[0] + b"\r\n\r\n")
         pings = client.recv(18, socket.MSG_WAITALL)[::6]
-        data = server.recv(65536).partition(b"\r\n\r\n")[2]
-        client.sendall(data)
+        data = b""
         while pings == bytes([PING] * 3) and CLOSE_FRAME not in data and select.select([server], [], [], WAIT_S)[0]:
             client.sendall(data := server.recv(65536))
 

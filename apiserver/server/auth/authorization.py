@@ -108,6 +108,18 @@ def is_superuser(user: User) -> bool:
     return MASTERS in user.groups
 
 
+_BINDING_RESOURCES = frozenset({"roles", "rolebindings", "clusterrolebindings"})
+_DEFAULT_NAMES = ("system:", "cluster-admin", "extension-apiserver-authentication-reader")
+"""How the names of Kubernetes' default Roles and bindings begin."""
+
+
+def may_select_default_roles(resource: str, namespace: str, name: str) -> bool:
+    """Returns whether a request may be for a default Role or binding. Without a name, it is for a collection."""
+    if resource not in _BINDING_RESOURCES or namespace not in ("", "kube-system", "kube-public"):
+        return False
+    return not name or name.startswith(_DEFAULT_NAMES)
+
+
 _ESCAPES = str.maketrans({"&": "&amp;", "<": "&lt;", ">": "&gt;"})
 
 

@@ -26,6 +26,7 @@ from apiserver.server.auth import (
     rejection,
     without_websocket_token,
 )
+from apiserver.server.auth.authorization import may_select_default_roles
 from apiserver.server.http.filters.sandbox import has_backend_key
 from apiserver.server.http.requests import Request
 from kvcluster.support.security.local_hosts import MAX_HOST_CHARS, is_local_host
@@ -34,9 +35,6 @@ ADMIN_FROM_POD_MESSAGE = (
     "the credentials of an administrator are not valid in a pod: it could read them from a file on the host. Give the pod a "
     "service account with the roles that it needs"
 )
-_BINDING_RESOURCES = frozenset({"roles", "rolebindings", "clusterrolebindings"})
-_DEFAULT_NAMES = ("system:", "cluster-admin", "extension-apiserver-authentication-reader")
-"""How the names of Kubernetes' default Roles and bindings begin."""
 
 # Users ----------------------------------------------------------------------------------------------------------------
 
@@ -86,13 +84,9 @@ def _may_concern_default_roles(request: Request) -> bool:
     The lists of the cluster's own components and diagnoses do not count, because they would make every test pay.
     """
     info = request.info
-    if info.resource not in _BINDING_RESOURCES or request.is_from_component:
+    if request.is_from_component or not may_select_default_roles(info.resource, info.namespace, info.name):
         return False
-    if info.namespace not in ("", "kube-system", "kube-public"):
-        return False
-    if info.name:
-        return info.name.startswith(_DEFAULT_NAMES)
-    return info.verb != "create" and request.transport is not None
+    return bool(info.name) or (info.verb != "create" and request.transport is not None)
 
 
 def _annotate(request: Request, decision: Decision) -> None:

@@ -1,18 +1,22 @@
 """The CPU time that `kvcluster bench watch` needs for an event, beside the time that etcd needs to send it.
 
 Both sides run the same load test against etcd. kvcluster's side reads the generator's CPU time, and the peer's side reads etcd's.
+With a million watchers, the load tester's side counts all of its processes, from their start to their exit.
 Further rows, which only kvcluster's side has, show the cost and the precision of a comparison of two servers.
 """
 
 from __future__ import annotations
 
+import contextlib
 import json
 import subprocess
 import tempfile
+import time
 from pathlib import Path
 
 from benchmarks.case import ROOT, Case, Figures, Row, Side
-from benchmarks.servers import etcd_name, etcd_server, python_with
+from benchmarks.meters import cpu_s
+from benchmarks.servers import etcd_name, etcd_server, peak_rss_mb, python_with
 
 SHAPES = {
     "500 watchers on 50 streams, 8 writers": "--watchers=500 --streams=50 --clients=8",
@@ -26,6 +30,8 @@ SHAPES = {
 RATES = (200, 2000)
 """The puts per second, for each of two servers that the load tester compares."""
 EXIT_INCONCLUSIVE = 3
+MILLION = "1,000,000 watchers of one key each, on 20,000 streams and 5,000 connections, and 300 events"
+POLL_S = 0.2
 
 
 def read_line(report: str, metric: str) -> list[float]:
@@ -50,8 +56,43 @@ def measure_comparison(duration_s: float) -> Figures:
     return figures
 
 
+def list_descendants(pid: int) -> list[int]:
+    """Returns a process and all processes below it."""
+    pids = [pid]
+    for children in Path(f"/proc/{pid}/task").glob("*/children"):
+        for child in children.read_text().split():
+            pids += list_descendants(int(child))
+    return pids
+
+
+def measure_many_watchers(side: Side) -> Figures:
+    """Polls the load tester's processes, because the workers are not children that anybody waits for."""
+    watchers = 200 if side.is_quick else 1_000_000
+    flags = f"--watchers={watchers} --watched=key --watched-keys={watchers} --streams={watchers // 50} --conns={watchers // 200}"
+    flags += f" --rate=100 --put-total={10 if side.is_quick else 300} --warm-up=0.3 --timeout=300 --no-server-metrics"
+    usage: dict[int, tuple[float, float]] = {}
+    with etcd_server() as etcd:
+        command = [
+            *python_with(side.packages or ROOT),
+            "-m",
+            "kvcluster",
+            "bench",
+            "watch",
+            f"--endpoints={etcd.endpoint}",
+        ]
+        with subprocess.Popen([*command, *flags.split()], stdout=subprocess.DEVNULL) as bench:
+            while bench.poll() is None:
+                with contextlib.suppress(OSError, IndexError):  # a process has just exited
+                    for pid in list_descendants(bench.pid) if side.packages else etcd.pids:
+                        usage[pid] = (cpu_s([pid]), peak_rss_mb([pid]))
+                time.sleep(POLL_S)
+    if bench.returncode:
+        raise RuntimeError(f"the load test with {watchers:,} watchers exited with {bench.returncode}")
+    return {"million s": sum(cpu for cpu, _ in usage.values()), "million MB": sum(peak for _, peak in usage.values())}
+
+
 def measure(side: Side) -> Figures:
-    figures: Figures = {}
+    figures = measure_many_watchers(side)
     if side.packages == ROOT:  # the commit of `--before` may be unable to compare
         figures |= measure_comparison(1 if side.is_quick else 3)
     for shape, flags in SHAPES.items():
@@ -74,6 +115,8 @@ CASE = Case(
     etcd_name,
     rows=[
         *(Row(shape, f"the load tester's CPU time for an event: {shape}", "µs") for shape in SHAPES),
+        Row("million s", f"its CPU time for {MILLION}", "s"),
+        Row("million MB", "its memory for that test", "MB"),
         *(Row(f"put {rate}", f"its CPU time for a put, to two servers at {rate:,} per second", "µs") for rate in RATES),
         *(
             Row(f"ratio {rate}", f"the ratio that it reports for equal servers at {rate:,} per second", "×")

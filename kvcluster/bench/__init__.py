@@ -6,12 +6,13 @@
 plan                           the settings
 workloads/                     the requests of each workload
 model, model_file              what a watch test does, and its YAML file
+key_names                      the names of its keys in etcd
 engine/                        runs and checks a model
 driver, etcd/                  the interface of a protocol, and the driver for etcd
 channels/                      gRPC channels, auth tokens and reconnects
 worker, workers                worker processes
 pacer, outage_rule             when an operation is due, and when a client gives up
-permissions, clusters, leader  two checks before the run; --target-leader
+permissions, clusters, leader  two checks before the run; --target-leader, and the Raft term
 recorder, backlog              latencies and errors; the growth of latency
 host/, clocks, server_metrics  the host's CPUs, the offsets between hosts, and the servers' /metrics
 result, measurements, records  the merged result, its components, and its JSON
@@ -44,6 +45,7 @@ from kvcluster.bench.measurements import (
     Latency,
     PartialOutage,
     Percentiles,
+    RaftTerms,
     ScenarioResult,
     ScenarioStep,
     Series,
@@ -56,7 +58,7 @@ from kvcluster.bench.measurements import (
     find_tightest_quota,
 )
 from kvcluster.bench.metrics import METRICS, FailCondition, format_number, is_latency, metrics_of
-from kvcluster.bench.model import DataSet, Incident, Model, Readers, Watched, Watchers, Writers
+from kvcluster.bench.model import DataSet, Incident, Model, Part, Readers, Watched, Watchers, Writers
 from kvcluster.bench.model_file import read_model_file
 from kvcluster.bench.offered_load import MIN_SENT_SHARE
 from kvcluster.bench.outage_rule import Outage
@@ -81,6 +83,7 @@ __all__ = [
     "DataSet",
     "Incident",
     "Model",
+    "Part",
     "Readers",
     "Watchers",
     "Writers",
@@ -95,6 +98,7 @@ __all__ = [
     "Percentiles",
     "Plan",
     "PlanError",
+    "RaftTerms",
     "Record",
     "Result",
     "ScenarioResult",

@@ -29,7 +29,7 @@ from kvcluster.bench.clocks import ClockOffset, ClockSample, estimate_offset
 from kvcluster.bench.clusters import check_one_cluster
 from kvcluster.bench.driver import make_tasks
 from kvcluster.bench.engine.preparation import prepared
-from kvcluster.bench.leader import target_leader
+from kvcluster.bench.leader import read_term, target_leader
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.bench.result import Result, WorkerResult
 from kvcluster.bench.worker import run_worker
@@ -224,7 +224,7 @@ async def run_on_dask(
         plan = await stack.enter_async_context(prepared(await target_leader(plan)))
         name = f"kvcluster-bench-{uuid.uuid4().hex}"
         messages = await Queue(f"{name}-out", client=client)
-        run = BenchRun(plan, on_progress, stop, lead_s=LEAD_S, clock_offset=clock_offset)
+        run = BenchRun(plan, on_progress, stop, term=await read_term(plan), lead_s=LEAD_S, clock_offset=clock_offset)
         tasks = make_tasks(run.interrupt)
         stack.push_async_callback(tasks.stop)
         queues = [await Queue(f"{name}-in-{index}", client=client) for index in range(count_processes(plan))]

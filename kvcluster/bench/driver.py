@@ -50,7 +50,7 @@ Put = Callable[[range, Sequence[int], Sequence[int]], object]
 PutsDone = Callable[[Sequence[int], Sequence[int]], object]
 """Completes puts that have succeeded: (tickets, revisions)."""
 Read = Callable[[int, int], object]
-"""Starts a read: (ticket, key). A list has all keys of that key's kind, and is complete after its last page.
+"""Starts a read: (ticket, key). A list has all keys of that key's kind or prefix, and is complete after its last page.
 
 A watch of the key is complete when the server has confirmed it. The driver then cancels it.
 """

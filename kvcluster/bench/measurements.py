@@ -129,7 +129,7 @@ class GeneratorUsage(Record):
     Attributes:
         workers: The number of worker processes that returned a result.
         cpu_s: The CPU time of all workers.
-        cpu_share: The CPU use of the busiest worker, as a share of one core.
+        cpu_share: The CPU use of the busiest worker, as a share of one core. The check after a watch test does not count.
         waited_share: The share of the time in which that worker waited for a CPU.
         longest_delay_ms: The longest delay of a worker's event loop. The latencies include it.
         saturated: Whether a worker was running or waiting for a CPU nearly all the time. The server may then be faster.
@@ -246,6 +246,8 @@ class GroupResult(Record):
         wrong_watchers: The watchers with a violation.
         starved_watchers: The other watchers that were due events, and received none.
         idle_watchers: The other watchers that were due no event, or were never started.
+        latency_ms: The time from a write to its delivery. None if no event of the group had a latency.
+        latency_growth: The seconds that this latency grew per second. It is 0 for a group that is slow on purpose.
     """
 
     name: str
@@ -259,6 +261,34 @@ class GroupResult(Record):
     undelivered: int = 0
     terminated: int = 0
     relists: int = 0
+    latency_ms: Latency | None = if_measured()
+    latency_growth: float = 0.0
+
+
+@dataclass(frozen=True, kw_only=True)
+class RaftTerms(Record):
+    """The Raft term of the cluster at three moments. Each election raises it. None: the cluster did not tell.
+
+    Attributes:
+        before: Before the first connection of the load.
+        ready: When the keys were preloaded, and all watchers were open.
+        after: After the run.
+    """
+
+    before: int | None = None
+    ready: int | None = None
+    after: int | None = None
+
+    @property
+    def elections(self) -> int | None:
+        """The number of elections during the run and its preparation, or None if that is unknown."""
+        if self.before is None:
+            return None
+        if self.after is not None and self.after >= self.before:  # a store that has lost its data starts again
+            return self.after - self.before
+        if self.ready is not None and self.ready > self.before:
+            return self.ready - self.before
+        return None
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -305,6 +335,7 @@ class WatchResult(Record):
     """The deliveries of a watch test.
 
     Attributes:
+        opening_ms: The time until the server had confirmed all watchers that connect before the test. None without any.
         watchers_by_endpoint: How many watchers had their last watch on each server. They do not return after a failover.
         sent: The writes that were due.
         puts: The writes that the server acknowledged.
@@ -334,6 +365,7 @@ class WatchResult(Record):
 
     watchers: int = 0
     streams: int = 0
+    opening_ms: float | None = if_measured()
     watchers_by_endpoint: dict[str, int] = field(default_factory=dict)
     sent: int = 0
     puts: int = 0

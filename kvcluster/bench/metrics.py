@@ -1,9 +1,9 @@
 """The named metrics of a result, as used in reports, in comparisons and in --fail-if.
 
-throughput  mb_per_s  errors  incidents  mean_ms … max_ms  cpu_us_per_op  rss_mb  generator_share
+throughput  mb_per_s  errors  incidents  elections  mean_ms … max_ms  cpu_us_per_op  rss_mb  generator_share
 watch only  lost  duplicates  out_of_order  fan_out  events_per_response  skew_p99_ms  puts_per_s
             wrong  undelivered  wrong_lists  foreign_events  compacted  compacted_events  terminated  relists
-            sync_p50_ms  sync_ms  write_p50_ms  write_p99_ms, and the same for read, watch_open, healthy and slow
+            opening_ms  sync_p50_ms  sync_ms  write_p50_ms  write_p99_ms, and the same for read, watch_open, healthy and slow
 leases      expiry_p50_ms  expiry_p99_ms  expiry_max_ms
 scenarios   backlog  catch_up_p50_ms  catch_up_ms  not_caught_up  unaffected_p99_ms  compaction_ms  leader_change_ms
             failover_ms
@@ -115,6 +115,7 @@ METRICS: dict[str, Metric] = {
     "mb_per_s": Metric("bytes moved", "MB/s", "more"),
     "errors": Metric("errors", "", "less"),
     "incidents": Metric("failures of members", "", "less"),
+    "elections": Metric("elections of a leader", "", "less"),
     **{f"{name}_ms": Metric(f"latency {name}", "ms", "less") for name in LATENCIES},
     "write_p50_ms": Metric("latency of writes, p50", "ms", "less"),
     "write_p99_ms": Metric("latency of writes, p99", "ms", "less"),
@@ -142,6 +143,7 @@ METRICS: dict[str, Metric] = {
     "foreign_events": Metric("events of other clients", "", ""),
     "terminated": Metric("watches terminated by the server", "", "less"),
     "relists": Metric("relists", "", "less"),
+    "opening_ms": Metric("time to open all watchers", "ms", "less"),
     "sync_p50_ms": Metric("time to sync, p50", "ms", "less"),
     "sync_ms": Metric("time to sync, slowest watcher", "ms", "less"),
     "expiry_p50_ms": Metric("time from an expiry to its event, p50", "ms", "less"),
@@ -159,6 +161,8 @@ def metrics_of(result: Result) -> dict[str, float]:
     metrics: dict[str, Any] = {"throughput": result.throughput, "mb_per_s": result.mb_per_s, "errors": result.errors}
     if result.workload != CLIENT_WORKLOAD:  # its server is a fake cluster, whose only incidents are planned
         metrics["incidents"] = len(result.incidents)
+    if result.raft_terms is not None:
+        metrics["elections"] = result.raft_terms.elections
     for name in LATENCIES:
         metrics[f"{name}_ms"] = result.latency_ms[name]
     for name, series in result.series.items():

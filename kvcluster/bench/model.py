@@ -3,19 +3,25 @@
 The flags of `watch`, `watch-latency` and `kube-watch` describe simple models (plan.py), and a YAML file describes any model
 (model_file.py). The engine runs a model, and a driver translates it into one protocol (driver.py).
 
-The model numbers its keys from 0. For Kubernetes, a key is an object, and a revision is a resourceVersion.
+The model numbers its keys from 0, through all of its parts.
+For Kubernetes, a key is an object, and a revision is a resourceVersion.
 A field that only one protocol has is marked in its metadata, and the other protocol rejects it.
 """
 
 from __future__ import annotations
 
+import math
 import re
+from bisect import bisect_right
 from dataclasses import dataclass, field, fields, replace
+from functools import cached_property
 from itertools import combinations, pairwise
-from typing import Any, Literal
+from operator import attrgetter
+from typing import Any, Literal, NamedTuple
 
 from kvcluster.errors import ConfigError
 from kvcluster.support.configuration.argument_types import check_choices
+from kvcluster.support.wording import join_first
 
 ProtocolName = Literal["etcd", "kubernetes"]
 Watched = Literal["prefix", "key", "overlapping", "label", "field", "namespace"]
@@ -31,6 +37,8 @@ MAX_KEYS = 100_000_000
 """The most keys of a test, and the most updates in its history. More are rejected."""
 MAX_COUNT = 5_000_000
 """The most watchers, clients, connections, shards or namespaces of a test. More are rejected."""
+MAX_VALUE_BYTES = 64 * 1024 * 1024
+"""Far above what etcd accepts by default (1.5 MiB). A larger size is taken for a mistake, and rejected."""
 MAX_GROUPS = 1000
 """The most entries in each list of a model, such as `watchers`. More are rejected."""
 ETCD_ONLY = {"protocol": "etcd"}
@@ -108,10 +116,71 @@ class DataSet:
 
 
 @dataclass(frozen=True, kw_only=True)
+class Part:
+    """A part of the key space of an etcd, such as the registrations of services. It has keys that no other part has.
+
+    Attributes:
+        keys: The number of different keys, in all prefixes together.
+        prefixes: The number of prefixes, which the keys take in turn.
+        val_size: The size of a value in bytes. None: the `val_size` of the plan.
+        preloaded: How many of the keys are written before the test.
+        history: The number of further updates of the preloaded keys before the test.
+    """
+
+    keys: int = 1000
+    prefixes: int = 1
+    val_size: int | None = None
+    preloaded: int = 0
+    history: int = 0
+
+    def __post_init__(self) -> None:
+        _require_positive(self, "prefixes")
+        if self.prefixes > self.data.keys:
+            raise PlanError(f"each prefix needs a key: keys must be at least {self.prefixes}, not {self.keys}")
+        if not 0 <= (self.val_size or 0) <= MAX_VALUE_BYTES:
+            raise PlanError(f"val_size must be from 0 to {MAX_VALUE_BYTES:,}, not {self.val_size:,}")
+
+    @property
+    def data(self) -> DataSet:
+        """The part as a data set of its own."""
+        return DataSet(keys=self.keys, preloaded=self.preloaded, history=self.history)
+
+
+class Span(NamedTuple):
+    """Where the keys of a part lie among those of the test. The part "" stands for all keys.
+
+    Attributes:
+        first: The number in the test of the key 0 of `data`.
+    """
+
+    part: str
+    first: int
+    data: DataSet
+    prefixes: int = 1
+    val_size: int | None = None
+
+    @property
+    def keys(self) -> range:
+        """The numbers of all keys."""
+        return range(self.first, self.first + self.data.keys)
+
+    def place(self, keys: range) -> range:
+        """Returns the numbers that these keys of `data` have in the test."""
+        if not self.first:
+            return keys
+        return range(self.first + keys.start, self.first + keys.stop, keys.step)
+
+    def select(self, number: int) -> range:
+        """Returns the keys of one prefix, or of one kind of Kubernetes. Successive numbers take them in turn."""
+        return self.place(self.data.select(number, self.prefixes))
+
+
+@dataclass(frozen=True, kw_only=True)
 class Writers:
     """Clients that write a range of the keys, one key after the other.
 
     Attributes:
+        part: The name of the part whose keys they write; `first_key` then counts from its first key. "": all keys.
         rate: Writes per second, in an open loop. 0: a closed loop of `clients` callers.
         conns: The number of connections. 0: the driver's default.
         first_key: The first key of the range.
@@ -123,6 +192,7 @@ class Writers:
         keys_per_lease: The number of successive puts that share a lease. A lease takes puts for half of its TTL at most.
     """
 
+    part: str = field(default="", metadata=ETCD_ONLY)
     rate: float = 0.0
     clients: int = 1
     conns: int = 0
@@ -156,6 +226,7 @@ class Readers:
     """Clients that read while the writers write.
 
     Attributes:
+        part: The name of the part whose keys they read; a list then reads one of its prefixes after the other. "": all keys.
         rate: Reads per second, in an open loop. 0: a closed loop of `clients` callers.
         request: "get" reads one key after the other. "list" reads all keys, as one range or one list. "watch" is watch
             churn: it watches one key after the other, and cancels each watch as soon as the server has confirmed it.
@@ -164,6 +235,7 @@ class Readers:
         connections_of: The name of a group of watchers, whose connections these readers use instead of their own.
     """
 
+    part: str = field(default="", metadata=ETCD_ONLY)
     rate: float = 0.0
     clients: int = 1
     conns: int = 1
@@ -184,6 +256,7 @@ class Watchers:
 
     Attributes:
         name: The name of the group in incidents and in the report.
+        part: The name of the part whose keys they watch; with "prefix", they take its prefixes in turn. "": all keys.
         watched: What watcher i selects: all keys ("prefix"), key i % keys ("key"), half of the keys from that key
             ("overlapping"), one shard, with a "label" selector or a "field" selector, or one "namespace". A watcher of
             Kubernetes has one kind. The watchers take the kinds in turn, and then the shards or the namespaces.
@@ -191,7 +264,7 @@ class Watchers:
         since: The first event that the watchers ask for: the next one when they connect ("now"), the first one of the
             measurement ("start"), or the first one of the preloaded data ("history").
         read_rate: The events per second that each watcher reads during the whole test. 0: none. None: no limit.
-        per_stream: The number of watchers on each gRPC stream.
+        per_stream: The number of watchers on each gRPC stream. The last stream has the remainder.
         per_connection: The number of watchers that share an HTTP/2 connection, as the informers of one process do.
         progress_notify: Whether the watchers ask for progress notifications. Kubernetes watchers always ask for bookmarks.
         progress_request_s: Each stream requests a progress notification at this interval. 0: never.
@@ -199,6 +272,7 @@ class Watchers:
     """
 
     name: str = "watchers"
+    part: str = field(default="", metadata=ETCD_ONLY)
     count: int = 1
     watched: Watched = "prefix"
     connected: bool = True
@@ -217,15 +291,13 @@ class Watchers:
     def __post_init__(self) -> None:
         check_choices(self, PlanError)
         _require_positive(self, "count", "per_stream", "per_connection", "conns")
-        if self.count % self.per_stream:
-            raise PlanError(f"count ({self.count}) must be a multiple of per_stream ({self.per_stream})")
         if self.since == "start" and self.connected:
             raise PlanError("since: start needs connected: false, because connected watchers also get the warm-up")
 
     @property
     def streams(self) -> int:
         """The number of gRPC streams, or of HTTP requests."""
-        return self.count // self.per_stream
+        return math.ceil(self.count / self.per_stream)
 
     def key_range(self, watcher: int, data: DataSet) -> range:
         """Returns the keys that the watcher with this number selects."""
@@ -288,12 +360,16 @@ class Incident:
 class Model:
     """What a watch test does. The `Plan` that contains it says against which server, and for how long.
 
+    Attributes:
+        parts: For etcd, instead of `data`: the parts of the key space, by their names.
+
     Raises:
         PlanError: The settings contradict each other, or the protocol does not have one of them.
     """
 
     protocol: ProtocolName = "etcd"
     data: DataSet = field(default_factory=DataSet)
+    parts: dict[str, Part] = field(default_factory=dict)
     writers: tuple[Writers, ...] = ()
     readers: tuple[Readers, ...] = ()
     watchers: tuple[Watchers, ...] = ()
@@ -304,8 +380,9 @@ class Model:
         if not (self.writers or self.readers or self.watchers):
             raise PlanError("a test needs writers, readers or watchers")
         self._check_sizes()
-        for part in (self.data, *self.writers, *self.readers, *self.watchers, *self.incidents):
-            self._check_protocol(part)
+        for entry in (self.data, *self.writers, *self.readers, *self.watchers, *self.incidents):
+            self._check_protocol(entry)
+        self._check_parts()
         if any(incident.action == "restart" for incident in self.incidents):
             raise PlanError("action: restart needs `apiserver load`; for the watchers of this test, use drop or relist")
         self._check_keys()
@@ -330,6 +407,72 @@ class Model:
         )
         return replace(self, writers=scaled) if self.writers else replace(self, readers=scaled)
 
+    def scale(self, factor: float) -> Model:
+        """Returns the model with `factor` times the rates, the watchers and their connections, on the same keys."""
+
+        def multiply(count: int) -> int:
+            return max(round(count * factor), 1)
+
+        def scale_clients[T: (Writers, Readers)](entry: T) -> T:
+            if entry.rate:
+                return replace(entry, rate=entry.rate * factor)
+            return replace(entry, clients=multiply(entry.clients))
+
+        watchers = []
+        for group in self.watchers:
+            conns = multiply(group.conns) if self.protocol == "etcd" else group.conns
+            watchers.append(replace(group, count=multiply(group.count), conns=conns))
+        writers, readers = tuple(map(scale_clients, self.writers)), tuple(map(scale_clients, self.readers))
+        return replace(self, writers=writers, readers=readers, watchers=tuple(watchers))
+
+    @cached_property
+    def spans(self) -> dict[str, Span]:
+        """The keys of each part, by its name, and all keys, by the name ""."""
+        spans = {}
+        first = 0
+        for name, part in self.parts.items():
+            spans[name] = Span(name, first, part.data, part.prefixes, part.val_size)
+            first += part.keys
+        spans[""] = Span("", 0, DataSet(keys=first) if self.parts else self.data)
+        return spans
+
+    @cached_property
+    def disjoint_spans(self) -> list[Span]:
+        """The spans that have each key once, in the order of the keys."""
+        return [self.spans[name] for name in self.parts or [""]]
+
+    def find_span(self, key: int) -> Span:
+        """Returns the one of `disjoint_spans` that has this key."""
+        spans = self.disjoint_spans
+        return spans[bisect_right(spans, key, key=attrgetter("first")) - 1]
+
+    @property
+    def key_count(self) -> int:
+        """The number of different keys, in all parts."""
+        return self.spans[""].data.keys
+
+    @property
+    def preload_writes(self) -> int:
+        """The number of writes before the test."""
+        return sum(span.data.preloaded + span.data.history for span in self.disjoint_spans)
+
+    @property
+    def uses_plan_val_size(self) -> bool:
+        """Whether some values have the `val_size` of the plan, and not that of their part."""
+        return any(span.val_size is None for span in self.disjoint_spans)
+
+    def find_written_keys(self, writers: Writers) -> range:
+        """Returns the keys that an entry of `writers` writes."""
+        span = self.spans[writers.part]
+        return span.place(writers.key_range(span.data))
+
+    def find_watched_keys(self, group: Watchers, watcher: int) -> range:
+        """Returns the keys that the watcher with this number selects."""
+        span = self.spans[group.part]
+        if group.watched == "prefix":
+            return span.select(watcher)
+        return span.place(group.key_range(watcher, span.data))
+
     def is_conditional(self, writers: Writers) -> bool:
         """Returns whether the writers create, update and delete, which depends on a key's state. Otherwise they put."""
         return self.protocol == "kubernetes" or writers.transactions
@@ -344,9 +487,33 @@ class Model:
                 if total > MAX_COUNT:
                     raise PlanError(f"{setting} of all {name} must be at most {MAX_COUNT:,}, not {total:,}")
 
-    def _check_protocol(self, part: Any) -> None:
-        for setting in fields(part):
-            value = getattr(part, setting.name)
+    def _check_parts(self) -> None:
+        if self.parts and self.protocol != "etcd":
+            raise PlanError("parts is a setting for etcd; for Kubernetes, use kinds, namespaces and shards in data")
+        if self.parts and self.data != DataSet():
+            raise PlanError("parts replaces data; set keys, preloaded and history in each part")
+        if len(self.parts) > MAX_GROUPS:
+            raise PlanError(f"parts must have at most {MAX_GROUPS:,} entries, not {len(self.parts):,}")
+        for name in self.parts:
+            # The name becomes a segment of the keys. With a slash, the prefix of one part could contain another part.
+            if not re.fullmatch(r"[\w.-]+", name):
+                raise PlanError(f"the name of a part may have only letters, digits, '_', '.' and '-', not {name!r}")
+        if (keys := sum(part.keys for part in self.parts.values())) > MAX_KEYS:
+            raise PlanError(f"keys of all parts must be at most {MAX_KEYS:,}, not {keys:,}")
+        for name in ("writers", "readers", "watchers"):
+            for index, entry in enumerate(getattr(self, name)):
+                if entry.part not in self.spans:
+                    known = f"the parts are {join_first(list(self.parts), 10)}" if self.parts else "add it to parts"
+                    raise PlanError(f"{name}[{index}] has the unknown part {entry.part!r}; {known}")
+        for group in self.watchers:
+            # Only the keys of one prefix are in the order of their numbers.
+            has_one_prefix = group.part and self.spans[group.part].prefixes == 1
+            if group.watched == "overlapping" and self.parts and not has_one_prefix:
+                raise PlanError(f"watched: overlapping of the group {group.name!r} needs a part with one prefix")
+
+    def _check_protocol(self, entry: Any) -> None:
+        for setting in fields(entry):
+            value = getattr(entry, setting.name)
             owner = setting.metadata.get("protocol", self.protocol)
             if owner != self.protocol and value != setting.default:
                 raise PlanError(f"{setting.name} is a setting for {owner}, but this test is for {self.protocol}")
@@ -357,13 +524,15 @@ class Model:
 
     def _check_keys(self) -> None:
         for writers in self.writers:
-            keys = writers.key_range(self.data)
-            if not keys or keys.stop > self.data.keys:
-                raise PlanError(f"first_key and keys of writers must be within the data set's {self.data.keys} keys")
+            data = self.spans[writers.part].data
+            keys = writers.key_range(data)
+            if not keys or keys.stop > data.keys:
+                owner = "the part's" if writers.part else "the data set's"
+                raise PlanError(f"first_key and keys of writers must be within {owner} {data.keys} keys")
             if writers.delete_after is not None and not self.is_conditional(writers):
                 raise PlanError("delete_after needs transactions: true")
         for one, other in combinations(self.writers, 2):
-            ours, theirs = one.key_range(self.data), other.key_range(self.data)
+            ours, theirs = self.find_written_keys(one), self.find_written_keys(other)
             is_overlapping = ours.start < theirs.stop and theirs.start < ours.stop
             if is_overlapping and (self.is_conditional(one) or self.is_conditional(other)):
                 raise PlanError("writers that create and update need keys of their own: set first_key and keys")

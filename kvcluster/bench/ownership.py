@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Callable
 
 from kvcluster.bench.channels.connections import LoadError
+from kvcluster.bench.key_names import KeyNames
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.client import RangeResult, RemoteClient, connect
 from kvcluster.errors import PermissionDeniedError
@@ -58,19 +59,7 @@ async def check_overwrites(plan: Plan) -> None:
     is_creating = plan.workload == "txn" and plan.mode == "create"  # it puts a key only if the key does not exist
     if plan.yes or is_creating or plan.workload == "lease" or plan.range_key:
         return
-    key_count = plan.build_model().data.keys if plan.workload in WATCH_WORKLOADS else plan.key_space_size
-    prefix, digits = plan.prefix.encode(), plan.count_key_digits(key_count)
-    suffixes = {b""}
-    if plan.workload == "txn" and plan.mode == "cas":  # each caller has one key, which ends with its worker's number
-        key_count = min(key_count, plan.clients)
-        suffixes = {b"/%d" % index for index in range(plan.workers)}
-
-    def is_written(key: bytes) -> bool:
-        name = key.removeprefix(prefix)
-        return len(name) >= digits and name[:digits].isdigit() and name[digits:] in suffixes
-
-    first = b"%s%0*d" % (prefix, digits, 0)
-    last = b"%s%0*d%s" % (prefix, digits, key_count - 1, max(suffixes))
+    first, last, is_written = _describe_written_keys(plan)
     try:
         key = await _find_unmarked_key(plan, first, last + b"\0", is_written)
     except PermissionDeniedError:
@@ -83,6 +72,25 @@ async def check_overwrites(plan: Plan) -> None:
             f"the run would overwrite the key {key!r}, which no load test wrote; "
             "choose another --prefix, or pass --yes to overwrite it"
         )
+
+
+def _describe_written_keys(plan: Plan) -> tuple[bytes, bytes, Callable[[bytes], bool]]:
+    """Returns the first and the last key that a run may write, and a test for the keys between them."""
+    if plan.workload in WATCH_WORKLOADS:
+        names = KeyNames(plan, plan.build_model())
+        return *names.find_bounds(), lambda key: names.find_number(key) is not None
+    key_count = plan.key_space_size
+    prefix, digits = plan.prefix.encode(), plan.count_key_digits(key_count)
+    suffixes = {b""}
+    if plan.workload == "txn" and plan.mode == "cas":  # each caller has one key, which ends with its worker's number
+        key_count = min(key_count, plan.clients)
+        suffixes = {b"/%d" % index for index in range(plan.workers)}
+
+    def is_written(key: bytes) -> bool:
+        name = key.removeprefix(prefix)
+        return len(name) >= digits and name[:digits].isdigit() and name[digits:] in suffixes
+
+    return b"%s%0*d" % (prefix, digits, 0), b"%s%0*d%s" % (prefix, digits, key_count - 1, max(suffixes)), is_written
 
 
 async def check_compaction(plan: Plan) -> None:

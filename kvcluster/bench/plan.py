@@ -13,6 +13,7 @@ from typing import Any, Final, Literal
 from kvcluster.bench.model import (
     MAX_COUNT,
     MAX_KEYS,
+    MAX_VALUE_BYTES,
     DataSet,
     Encoding,
     Incident,
@@ -28,8 +29,6 @@ from kvcluster.support.configuration.argument_types import check_choice, check_c
 
 DEFAULT_DURATION_S = 10.0
 """Ten rows of the timeline: enough to show a trend, and short enough to wait for."""
-MAX_VALUE_BYTES = 64 * 1024 * 1024
-"""Far above what etcd accepts by default (1.5 MiB). A larger size is taken for a mistake, and rejected."""
 MAX_OUTAGE = 0.5
 """Outages end in the middle of a run."""
 _NOT_GIVEN: Final[list[str]] = []

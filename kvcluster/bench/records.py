@@ -123,6 +123,11 @@ def _read(wanted: Any, value: Any, path: str, *, is_strict: bool = False) -> Any
         return origin(
             _read(arguments[0], item, f"{path}[{index}]", is_strict=is_strict) for index, item in enumerate(value)
         )
+    if origin is dict:
+        _expect(
+            isinstance(value, dict), "a mapping from names to their settings" if is_strict else "an object", value, path
+        )
+        return {key: _read(arguments[1], item, f"{path}.{key}", is_strict=is_strict) for key, item in value.items()}
     if dataclasses.is_dataclass(wanted):
         return _read_dataclass(wanted, value, path, is_strict=is_strict)
     is_union = origin in (Union, types.UnionType)
@@ -130,9 +135,6 @@ def _read(wanted: Any, value: Any, path: str, *, is_strict: bool = False) -> Any
         return _read_setting(arguments if is_union else (wanted,), value, path)
     if is_union:
         return _read_union(arguments, value, path)
-    if origin is dict:
-        _expect(isinstance(value, dict), "an object", value, path)
-        return {key: _read(arguments[1], item, f"{path}.{key}") for key, item in value.items()}
     if issubclass(wanted, tuple):
         return _read_named_tuple(wanted, value, path)
     if issubclass(wanted, enum.Enum):

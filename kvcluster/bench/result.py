@@ -23,6 +23,7 @@ from kvcluster.bench.measurements import (
     GeneratorUsage,
     Host,
     Latency,
+    RaftTerms,
     ScenarioStep,
     Series,
     ServerMetrics,
@@ -63,6 +64,7 @@ class Result(Record):
         server_metrics: What the servers reported at /metrics during the run.
         watch: The deliveries of a watch test, otherwise None.
         incidents: Why and when clients had to reconnect. A time in the warm-up is negative.
+        raft_terms: For etcd: whether the leader changed, also while the watchers were opened.
         metrics: Further metrics of a workload, by their names in `--fail-if`.
         open_watches: For `apiserver load`, pairs of a second of the run and the number of the client's watches from then on.
         notes: Sentences that every report prints.
@@ -97,6 +99,7 @@ class Result(Record):
     server_metrics: list[ServerMetrics] = field(default_factory=list)
     watch: WatchResult | None = None
     incidents: list[ScenarioStep] = field(default_factory=list)
+    raft_terms: RaftTerms | None = None
     metrics: dict[str, float] = field(default_factory=dict)
     open_watches: list[list[float]] = field(default_factory=list)
     notes: list[str] = field(default_factory=list)
@@ -245,6 +248,7 @@ def build_result(
     tool: str = "kvcluster",
     host: Host | None = None,
     server_version: str = "",
+    raft_terms: RaftTerms | None = None,
 ) -> Result:
     """Merges the results of the workers that finished. If none finished, all metrics are zero."""
     recordings = [worker.recording for worker in workers]
@@ -299,6 +303,7 @@ def build_result(
         server_metrics=list(server_metrics),
         watch=watch,
         incidents=incidents,
+        raft_terms=raft_terms,
         notes=_describe_incidents(incidents, watch),
         interrupted=reason,
         durability_gap=durability_gap,

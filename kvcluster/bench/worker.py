@@ -95,6 +95,8 @@ class GeneratorMeter:
         """The start and the length of each delay that was longer than all before it."""
         self._cpu_s = 0.0
         self._waited_s = 0.0
+        self._load_end: tuple[float, float, float] | None = None
+        """The time, the CPU time and the time without a CPU at the last call of `mark_load`."""
         self.quota = QuotaMeter([os.getpid()])
 
     def begin(self) -> None:
@@ -104,6 +106,10 @@ class GeneratorMeter:
         self._delays = []
         self._cpu_s = time.process_time()
         self._waited_s = read_waited_s()
+        self._load_end = None
+
+    def mark_load(self) -> None:
+        self._load_end = (self._context.now(), time.process_time(), read_waited_s())
 
     async def sample_lag(self) -> None:
         """Samples the event loop lag until it is cancelled."""
@@ -115,16 +121,17 @@ class GeneratorMeter:
                 self._delays.append((due_s, delay_s))
 
     def measurements(self, finished_s: float, last_operation_s: float) -> dict[str, Any]:
-        """Returns the measurements. `cpu_share` and `waited_share` are fractions of one core.
+        """Returns the measurements. `cpu_share` and `waited_share` are fractions of one core, while there was load.
 
         A delay after the last operation, such as that of counting the lost events, is in no latency and is left out.
         """
         delays_s = [delay_s for due_s, delay_s in self._delays if due_s < last_operation_s]
-        cpu_s, span_s = time.process_time() - self._cpu_s, max(finished_s - self.begun_s, 1e-9)
+        end_s, cpu_s, waited_s = self._load_end or (finished_s, time.process_time(), read_waited_s())
+        span_s = max(end_s - self.begun_s, 1e-9)
         return {
-            "cpu_s": cpu_s,
-            "cpu_share": cpu_s / span_s,
-            "waited_share": (read_waited_s() - self._waited_s) / span_s,
+            "cpu_s": time.process_time() - self._cpu_s,
+            "cpu_share": (cpu_s - self._cpu_s) / span_s,
+            "waited_share": (waited_s - self._waited_s) / span_s,
             "longest_delay_s": max(delays_s, default=0.0),
         }
 
@@ -144,6 +151,7 @@ async def _measure(
         tasks.start(_run_timer(context, channel, meter.begun_s), "timer of the measurement")
 
     context.begin_measurement = begin_measurement
+    context.mark_load = meter.mark_load
     if not plan.warm_up_s:
         begin_measurement()
     tasks.start(meter.sample_lag(), "event loop lag")

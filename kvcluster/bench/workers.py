@@ -33,8 +33,8 @@ from kvcluster.bench.engine.preparation import DRIVERS, prepared
 from kvcluster.bench.host.environment import describe_host, find_server_version, metrics_sources
 from kvcluster.bench.host.usage import CpuUsage
 from kvcluster.bench.interruptions import Cause, Interruption, choose_interruption
-from kvcluster.bench.leader import target_leader
-from kvcluster.bench.measurements import STOPPED_BY_USER
+from kvcluster.bench.leader import read_term, target_leader
+from kvcluster.bench.measurements import STOPPED_BY_USER, RaftTerms
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.bench.result import Result, WorkerResult, build_result
 from kvcluster.bench.server_metrics import MetricsScraper
@@ -134,7 +134,8 @@ async def _run_locally(
 ) -> Result:
     await check_one_cluster(plan)
     async with prepared(await target_leader(plan)) as prepared_plan:
-        run = BenchRun(prepared_plan, on_progress or (lambda progress: None), stop, start=start)
+        term = await read_term(plan)
+        run = BenchRun(prepared_plan, on_progress or (lambda progress: None), stop, term=term, start=start)
         workers: list[_ProcessWorker] = []
         with contextlib.ExitStack() as started:
             for index in range(count_processes(plan)):
@@ -150,7 +151,7 @@ def find_prepare_timeout_s(plan: Plan) -> float:
         return PREPARE_S * max(plan.key_space_size / 1e6, 1)
     model = plan.build_model()
     watchers = sum(group.count for group in model.watchers)
-    return PREPARE_S + (model.data.preloaded + model.data.history + watchers) / MIN_PRELOAD_RATE
+    return PREPARE_S + (model.preload_writes + watchers) / MIN_PRELOAD_RATE
 
 
 class Worker(ABC):
@@ -192,6 +193,7 @@ class BenchRun:
 
     Args:
         stop: Ends the run early.
+        term: The cluster's Raft term before the workers started, if it is known.
         lead_s: The delay between "go" and the start.
         clock_offset: The offset of this host from the clock of the workers.
         start: Where the run waits for others that are compared with it.
@@ -203,11 +205,13 @@ class BenchRun:
         on_progress: OnProgress,
         stop: asyncio.Event | None,
         *,
+        term: int | None = None,
         lead_s: float = LEAD_S,
         clock_offset: ClockOffset = SAME_CLOCK,
         start: asyncio.Barrier | None = None,
     ) -> None:
         self._start = start
+        self._term = term
         self._plan = plan
         self._on_progress = on_progress
         self._stop = stop or asyncio.Event()
@@ -254,6 +258,7 @@ class BenchRun:
         except TimeoutError:
             raise LoadError(f"the workers were not ready within {timeout_s:.0f} s") from None
         server_version = await find_server_version(plan)
+        terms = RaftTerms(before=self._term, ready=await self._read_term())
         host = None
         async with metrics_sources(plan) as sources, MetricsScraper(sources) as scraper:
             if pids := [worker.pid for worker in self._workers if worker.pid is not None]:
@@ -265,6 +270,7 @@ class BenchRun:
             await self._measure()
         if host is not None and self._usage is not None:
             host = replace(self._usage.add_to(host), load=host.load + describe_host().load)
+        terms = replace(terms, after=await self._read_term())
         return build_result(
             plan,
             [worker.result for worker in self._workers if worker.result is not None],
@@ -276,7 +282,14 @@ class BenchRun:
             tool=build_version(),
             host=host,
             server_version=server_version,
+            raft_terms=None if plan.workload == "kube-watch" else terms,
         )
+
+    async def _read_term(self) -> int | None:
+        """A later term says nothing without the first one, and a user who has stopped the run must not wait for it."""
+        if self._term is None or self._stop.is_set():
+            return None
+        return await read_term(self._plan)
 
     async def _measure(self) -> None:
         start_s = self._now() + self._lead_s

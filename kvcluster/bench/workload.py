@@ -61,6 +61,8 @@ class WorkerContext:
         self.moves: list[Move] = []
         self.begin_measurement: Callable[[], object] = recorder.begin
         """Discards what was measured so far. A workload calls it at the end of its warm-up."""
+        self.mark_load: Callable[[], object] = lambda: None
+        """Says that the load has lasted until now. What follows the last call, such as a check, cannot saturate the worker."""
         self.now = clock_of(plan, clock_offset)
         self.now_ns = _nanosecond_clock_of(plan, clock_offset)
 

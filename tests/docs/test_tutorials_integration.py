@@ -154,6 +154,27 @@ def test_the_tutorial_about_load_tests(tmp_path: Path):
     assert (tmp_path / "knee.png").read_bytes().startswith(b"\x89PNG")
 
 
+def test_the_guide_from_a_production_to_a_factor(tmp_path: Path):
+    """The guide's file, on fewer keys and watchers. Its keys then stand for those of a snapshot."""
+    small = snippets("bench-production.md", "yaml")
+    for large, few in (("300, keys: 3000", "3, keys: 6"), ("1950", "6"), ("122", "2"), ("700", "2"), ("400", "20")):
+        small = small.replace(large, few)
+    (tmp_path / "production.yaml").write_text(f"{small}duration_s: 0.5\nwarm_up_s: 0\n")
+    check, sweep = re.findall(r"^    (kvcluster bench .*)", (ROOT / "docs/bench-production.md").read_text(), re.M)
+    with run_etcd(tmp_path / "etcd") as url:
+        commands = [
+            f"export ETCDCTL_ENDPOINTS={url}",
+            f"{check} --prefix /",
+            snippets("bench-production.md", "sh"),
+            f"{sweep} --max 1 --slo 'p99_ms < 1e9' || [ $? = 1 -o $? = 3 ]",  # a busy host may miss the SLO
+        ]
+        output = run(tmp_path, "sh", "-ec", "\n".join(commands))
+    assert "22 of 22 events delivered" in output and "events delivered per put:" in output
+    assert "The leader did not change." in output and "time to open all watchers:" in output
+    assert "services: 6 keys, 3 prefixes, 201 bytes, 10 writes\n" in output
+    assert re.search(r"^ +factor +achieved/s", output, re.M) or "times this load" in output
+
+
 def test_the_load_test_of_an_operator_that_writes(tmp_path: Path):
     """On a busy host, the run may be inconclusive (exit code 3)."""
     (tmp_path / "examples").symlink_to(ROOT / "examples")

@@ -8,6 +8,7 @@ incidents     runs the incidents, and times a failover; catch_up measures the re
 group         the watchers of one worker
 deliveries    records what they receive, as the tuples of events.py
 history       what they must receive; checker compares the two
+key_index     finds the changed keys of a watcher
 expiries      the leases of keys that expire, and the wait for their events
 lists         records the lists of watchers and readers, and compares them with the history
 results       merges the reports of the workers

@@ -15,7 +15,7 @@ from __future__ import annotations
 from bisect import bisect_left, bisect_right
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass, fields
+from dataclasses import dataclass
 
 from kvcluster.bench.engine.deliveries import GAP, PROGRESS, Watcher
 from kvcluster.bench.engine.history import History
@@ -45,9 +45,10 @@ class Tally:
     starved_watchers: int = 0
     idle_watchers: int = 0
 
-    def add(self, other: Tally) -> None:
-        for counter in fields(self):
-            setattr(self, counter.name, getattr(self, counter.name) + getattr(other, counter.name))
+    def add(self, other: Tally, times: int = 1) -> None:
+        for name, count in vars(other).items():
+            if count:
+                setattr(self, name, getattr(self, name) + count * times)
 
 
 def check_watchers(
@@ -63,8 +64,10 @@ def check_watchers(
     irregular = sorted({*history.judgment.wrong, *history.judgment.foreign, *history.judgment.expiries})
     # Watchers that have received the same events are checked once.
     tallies: dict[tuple[range, int, bytes], Tally] = {}
+    counts: Counter[tuple[range, int, bytes]] = Counter()
     for watcher in watchers:
-        if may_be_behind and not watcher.revision:
+        is_untouched = watcher.is_empty() and not history.concerns(watcher.keys)
+        if is_untouched or (may_be_behind and not watcher.revision):
             total.idle_watchers += 1
             continue
         record = watcher.record()
@@ -75,7 +78,9 @@ def check_watchers(
             tallies[identity] = replay.tally
             if replay.first is not None and (first is None or replay.first.revision < first.revision):
                 first = replay.first
-        total.add(tallies[identity])
+        counts[identity] += 1
+    for identity, count in counts.items():
+        total.add(tallies[identity], count)
     return total, first
 
 
@@ -116,10 +121,10 @@ class _Replay:
         lost = sorted(self._skipped.elements())
         # Nobody waits for the changes of other clients.
         undelivered = [revision for revision in self._due[self._next :] if self._find_missing_key(revision) is not None]
-        for deletion in self._history.unplaced:
+        for deletion in self._history.find_missing_deletions(self._watcher.keys):
             # If the key's previous write is older than the watch, the deletion may be too, unless the watch was there first.
             is_due = self._history.rules.precedes_writers or deletion.after >= self._watcher.since
-            if deletion.key not in self._watcher.keys or not is_due:
+            if not is_due:
                 continue
             if any(after < deletion.before and deletion.after < until for after, until in self._gaps):
                 self.tally.compacted += 1

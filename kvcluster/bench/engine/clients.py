@@ -17,7 +17,7 @@ from kvcluster.bench.engine.lists import ListLog
 from kvcluster.bench.engine.phases import PhaseRunner
 from kvcluster.bench.engine.roles import assign_roles
 from kvcluster.bench.interruptions import Cause
-from kvcluster.bench.model import DataSet, Readers, Writers
+from kvcluster.bench.model import Readers, Span, Writers
 from kvcluster.bench.plan import WATCH_WORKLOADS, Plan
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.workload import WorkerContext
@@ -40,7 +40,7 @@ def explain_excess_writes(plan: Plan) -> str | None:
         return None
     model = plan.build_model()
     limit = f"a worker of the load tester can check at most {MAX_WRITES:,}"
-    if (preloaded := model.data.preloaded + model.data.history) > MAX_WRITES:
+    if (preloaded := model.preload_writes) > MAX_WRITES:
         return f"the data set needs {preloaded:,} writes, but {limit}; use fewer keys or a shorter history"
     for role in assign_roles(plan, model):
         if role.writers is None:
@@ -283,7 +283,7 @@ class ConditionalWriter(Writer):
 
 
 class Reader:
-    """Reads its keys one after the other, or lists their kinds. The response to a read of one key is timed, but not checked.
+    """Reads its keys one after the other, or lists their kinds or prefixes. A read of one key is timed, but not checked.
 
     Attributes:
         lists: What it has listed.
@@ -294,19 +294,18 @@ class Reader:
         context: WorkerContext,
         recorder: Recorder,
         settings: Readers,
-        keys: Sequence[int],
-        data: DataSet,
+        span: Span,
         offset_s: float = 0.0,
     ) -> None:
         self.runner = PhaseRunner(
             context, recorder, self._send, rate=settings.rate, clients=settings.clients, offset_s=offset_s
         )
         self._settings = settings
-        self._keys = cycle(keys)
+        self._keys = cycle(span.place(range(span.data.preloaded or span.data.keys)))
         self._tickets = count()
         self.lists = ListLog()
         self._context = context
-        self._data = data
+        self._span = span
         self._in_flight: dict[int, tuple[int, int, int]] = {}
         """The key of each read, when it was due, and when it was sent."""
         self._read: Read
@@ -329,4 +328,5 @@ class Reader:
         else:
             self.runner.fail(failure.message, due_ns, has_response=not failure.is_timeout)
         if listed is not None:
-            self.lists.record("reader", self._data.select(key), sent_ns if self._settings.consistent else 0, listed)
+            keys = self._span.select(key - self._span.first)
+            self.lists.record("reader", keys, sent_ns if self._settings.consistent else 0, listed)

@@ -120,8 +120,8 @@ class Watcher:
         self.endpoint = ""
         self.gaps: tuple[int, ...] = ()
         self._touched = deliveries.touched
-        self._record = array("q")
-        """Pairs of (start, stop) on the tape, (PROGRESS, revision) or (GAP, revision)."""
+        self._record: array[int] | None = None
+        """Pairs of (start, stop) on the tape, (PROGRESS, revision) or (GAP, revision). Most watchers never need one."""
         self._start = self._stop = 0
         """The current run, which is not in `_record` yet."""
 
@@ -134,7 +134,8 @@ class Watcher:
     def start_after(self, revision: int) -> None:
         """Sets the revision after which the watcher must receive all events."""
         self.since = revision
-        self.revision = max(self.revision, revision)
+        if revision > self.revision:  # noqa: PLR1730 - `max` is a call
+            self.revision = revision
 
     def deliver(self, batch: Batch) -> None:
         """Records a message with events. It runs for every delivery, so its usual path calls no other function of ours."""
@@ -162,19 +163,29 @@ class Watcher:
         self.gaps += (revision,)
         self._mark(GAP, revision)
 
+    def is_empty(self) -> bool:
+        """Returns whether the watcher has received nothing."""
+        return not self._stop and self._record is None
+
     def record(self) -> array[int]:
         """Returns the pairs that describe all that the watcher has received."""
-        return self._record + array("q", (self._start, self._stop))
+        current = array("q", (self._start, self._stop))
+        return current if self._record is None else self._record + current
 
     def _mark(self, kind: int, revision: int) -> None:
         self._end_run()
-        self._record.extend((kind, revision))
+        self._append(kind, revision)
         self.revision = max(self.revision, revision)
 
     def _end_run(self) -> None:
         if self._stop > self._start:
-            self._record.extend((self._start, self._stop))
+            self._append(self._start, self._stop)
         self._start = self._stop
+
+    def _append(self, first: int, second: int) -> None:
+        if self._record is None:
+            self._record = array("q")
+        self._record.extend((first, second))
 
 
 class Deliveries:

@@ -8,6 +8,7 @@ import math
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
+from operator import attrgetter
 from typing import Any
 
 from kvcluster.bench.channels.connections import LoadError
@@ -18,6 +19,7 @@ from kvcluster.bench.engine.deliveries import Deliveries, Watcher
 from kvcluster.bench.engine.events import Lineage
 from kvcluster.bench.engine.expiries import AwaitedExpiries, Lease
 from kvcluster.bench.engine.history import History, Rules, WriteLog
+from kvcluster.bench.engine.key_index import KeyIndex
 from kvcluster.bench.engine.results import GroupReport
 from kvcluster.bench.measurements import HEALTHY_EVENTS, SLOW_EVENTS, Violation
 from kvcluster.bench.model import Model, Watchers
@@ -32,6 +34,7 @@ ADVANCE_POLL_S = 0.25
 """How often the wait for missing events looks at every watcher. The timeout can be this much longer."""
 STOPPED_QUIET_S = 1.0
 """How long a stopped run waits for missing events. It is short, because the user is waiting for the result."""
+_IS_CONFIRMED = attrgetter("is_confirmed")
 
 
 class Group:
@@ -61,6 +64,7 @@ class Group:
         self._lineages = lineages
         self._leases = leases
         self._begun_ns = 0
+        self._opening_ns: tuple[int, int] | None = None
         self._series = SLOW_EVENTS if self._is_slow else HEALTHY_EVENTS
         self.deliveries = Deliveries(
             context.recorder, context.now_ns, keeps_stamps=driver.keeps_stamps, series=self._series
@@ -68,7 +72,7 @@ class Group:
         if any(writers.lease_ttl_s for writers in model.writers):
             self.deliveries.untimed_arrivals = []
         self._watchers = [
-            Watcher(number, settings.key_range(number, model.data), self.deliveries) for number in numbers
+            Watcher(number, model.find_watched_keys(settings, number), self.deliveries) for number in numbers
         ]
         self._connections = driver.open_watchers(settings, self._watchers, self.deliveries)
         self._is_connected = False
@@ -90,7 +94,9 @@ class Group:
             for watcher in self._watchers:
                 watcher.start_after(revision_before_preload)
         if self._settings.connected:
+            started_ns = self._context.now_ns()
             await self._connections.connect()
+            self._opening_ns = (started_ns, self._context.now_ns())
             self._is_connected = True
 
     def begin(self, revision: int) -> None:
@@ -133,20 +139,26 @@ class Group:
         context, deliveries = self._context, self.deliveries
         last_writes = _find_last_writes(logs)
         by_key = {key: revision for key, (revision, _) in last_writes.items()}
-        last_revisions = self._find_last_revisions(by_key)
+        behind = self._find_behind(by_key)
         expiries = self._find_awaited_expiries(last_writes)
         # A new leader starts the TTL of each lease again.
         expired_s = expiries.last_due_s + max((writers.lease_ttl_s for writers in self._model.writers), default=0)
         is_waiting = self._is_connected and not self._is_throttled
-        checked = -1
+        checked, marked = -1, deliveries.events
         distance, advanced_s, measured_s = -1, context.now(), -math.inf
         while is_waiting:
             await asyncio.sleep(POLL_S)
+            if deliveries.events != marked:
+                marked = deliveries.events
+                context.mark_load()
             if expiries.revisions:
                 by_key.update(expiries.read(deliveries.tape))
                 if not expiries.revisions:  # one watcher has had each expiry, and the others must follow
-                    last_revisions = self._find_last_revisions(by_key)
-            if not expiries.revisions and deliveries.events != checked and self._have_reached(last_revisions):
+                    behind = self._find_behind(by_key)
+            while behind and behind[-1][0].revision >= behind[-1][1]:
+                behind.pop()
+            has_arrived = not behind and not expiries.revisions
+            if has_arrived and deliveries.events != checked and all(map(_IS_CONFIRMED, self._watchers)):
                 for _ in range(LINGER_POLLS):
                     await asyncio.sleep(POLL_S)
                 checked = deliveries.events
@@ -156,7 +168,7 @@ class Group:
             # Only progress toward our last writes renews the timeout. Other clients may cause events for ever.
             if context.now() - measured_s >= ADVANCE_POLL_S:
                 measured_s = context.now()
-                remaining = sum(max(last_revisions[watcher.keys] - watcher.revision, 0) for watcher in self._watchers)
+                remaining = sum(max(revision - watcher.revision, 0) for watcher, revision in behind)
                 remaining += len(expiries.revisions)
                 is_before_expiry = measured_s < expired_s and not context.stop.is_set()
                 if remaining != distance or is_before_expiry:
@@ -182,10 +194,12 @@ class Group:
                 f"the server acknowledged {self.history.uncheckable:,} writes without a revision of their own, "
                 "so their events cannot be checked"
             )
+        recording = self._context.recorder.recording()
         return GroupReport(
             name=self._settings.name,
             watchers=len(self._watchers),
-            streams=len(self._watchers) // self._settings.per_stream,
+            streams=math.ceil(len(self._watchers) / self._settings.per_stream),
+            opening_ns=self._opening_ns,
             endpoints=Counter(watcher.endpoint for watcher in self._watchers if watcher.endpoint),
             is_slow=self._is_slow,
             is_checked=self.history is not None,
@@ -201,7 +215,9 @@ class Group:
             syncs_us=deliveries.syncs_us,
             expiries_ms=self._measure_expiries(),
             catch_up=catch_up,
-            unaffected=None if catch_up or self._is_slow else self._context.recorder.recording(),
+            events=recording.series[self._series],
+            latency_growth=recording.latency_growth,
+            unaffected=None if catch_up or self._is_slow else recording,
         )
 
     async def close(self) -> None:
@@ -236,10 +252,11 @@ class Group:
     def _find_awaited_expiries(self, last_writes: Mapping[int, tuple[int, int]]) -> AwaitedExpiries:
         last_puts = {}
         if self._leases:
+            leased = KeyIndex({key for key, (_, stamp) in last_writes.items() if stamp in self._leases})
             for keys, since in {(watcher.keys, watcher.since) for watcher in self._watchers}:
-                for key in keys:
-                    revision, stamp = last_writes.get(key, (0, 0))
-                    if stamp in self._leases and revision >= since:
+                for key in leased.select(keys):
+                    revision, stamp = last_writes[key]
+                    if revision >= since:
                         last_puts[key] = (revision, self._leases[stamp])
         return AwaitedExpiries(last_puts)
 
@@ -264,15 +281,20 @@ class Group:
                     delays_ms[round(max(arrived_ns - lease.expires_ns, 0) / 1e6, 1)] += count
         return delays_ms
 
-    def _find_last_revisions(self, by_key: Mapping[int, int]) -> dict[range, int]:
-        """Returns the last revision of each selection of keys, from that of each key."""
-        selections = {watcher.keys for watcher in self._watchers}
-        return {keys: max((by_key.get(key, 0) for key in keys), default=0) for keys in selections}
-
-    def _have_reached(self, last_revisions: dict[range, int]) -> bool:
-        return all(
-            watcher.is_confirmed and watcher.revision >= last_revisions[watcher.keys] for watcher in self._watchers
-        )
+    def _find_behind(self, by_key: Mapping[int, int]) -> list[tuple[Watcher, int]]:
+        """Returns each watcher that has not reached the last revision of its keys yet, with that revision."""
+        written = KeyIndex(by_key)
+        last_revisions: dict[range, int] = {}
+        behind = []
+        for watcher in self._watchers:
+            if watcher.keys not in last_revisions:
+                keys = written.select(watcher.keys)
+                if not keys:
+                    continue
+                last_revisions[watcher.keys] = max(map(by_key.__getitem__, keys))
+            if watcher.revision < last_revisions[watcher.keys]:
+                behind.append((watcher, last_revisions[watcher.keys]))
+        return behind
 
     async def _check(self, logs: Sequence[WriteLog], compacted: int, *, is_complete: bool) -> None:
         # A revision above all of our writes may be another client's, or invented. Only the server can tell.

@@ -23,6 +23,7 @@ from typing import NamedTuple
 
 from kvcluster.bench.engine.events import CREATE, DAMAGED, DELETE, FOREIGN, PUT, UPDATE, VERB_NAMES, Event, Lineage
 from kvcluster.bench.engine.expiries import EARLY_MARGIN_NS, Lease
+from kvcluster.bench.engine.key_index import KeyIndex
 
 # What a log has instead of a revision.
 APPLIED = 0
@@ -104,7 +105,6 @@ class History:
 
     Attributes:
         expired_keys: The keys that have expired at each revision.
-        unplaced: The deletions that have succeeded and the expiries that are due, but that no watcher has received.
         uncheckable: The number of acknowledged writes whose response has the revision of another write, or has none
             although the write is no deletion. The loss of their events would go unnoticed.
     """
@@ -136,15 +136,28 @@ class History:
         if rules.leases:
             self._expect_expiries()
             self._check_expiries()
-        deletions = chain.from_iterable(self._pending_deletions.values())
-        self.unplaced = [deletion for deletion in deletions if deletion.is_certain]
+        self._changed_keys = KeyIndex(self._revisions_by_key.keys() | self._pending_deletions.keys())
+
+    def concerns(self, keys: range) -> bool:
+        """Returns whether one of these keys may have changed."""
+        return keys in self._due or bool(self._changed_keys.select(keys))
 
     def due(self, keys: range) -> list[int]:
         """Returns the revisions of all changes of these keys, in ascending order."""
         if keys not in self._due:
+            changed = self._changed_keys.select(keys)
+            if not changed:
+                return []
             by_key = self._revisions_by_key
-            self._due[keys] = sorted(chain.from_iterable(by_key.get(key, ()) for key in keys))
+            self._due[keys] = sorted(chain.from_iterable(by_key.get(key, ()) for key in changed))
         return self._due[keys]
+
+    def find_missing_deletions(self, keys: range) -> list[UnplacedDeletion]:
+        """Returns the deletions of these keys that have succeeded, and the expiries that are due, which no watcher has had."""
+        if not self._pending_deletions:
+            return []
+        deletions = chain.from_iterable(map(self.find_unplaced_deletions, self._changed_keys.select(keys)))
+        return [deletion for deletion in deletions if deletion.is_certain]
 
     def key_at(self, revision: int) -> int | None:
         """Returns the key that this run has changed at a revision."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from kvcluster.bench import recorder
 from kvcluster.bench.engine.catch_up import CatchUpReport
@@ -13,6 +13,7 @@ from kvcluster.bench.engine.lists import ListTally
 from kvcluster.bench.measurements import (
     SATURATED,
     GroupResult,
+    Latency,
     PartialOutage,
     Percentiles,
     ScenarioResult,
@@ -32,6 +33,8 @@ class GroupReport:
         endpoints: The number of watchers by the server of their last watch.
         unchecked: Why a check that has run is incomplete, or "".
         is_complete: Whether the watchers had the time to receive all events. If not, an undelivered one is no violation.
+        opening_ns: When the watchers began to connect before the test, and when the last one was confirmed.
+        events: The latencies of the events.
         unaffected: The latencies, if the watchers are neither slow nor part of an incident.
     """
 
@@ -53,6 +56,9 @@ class GroupReport:
     syncs_us: list[int] = field(default_factory=list)
     expiries_ms: Counter[float] = field(default_factory=Counter)
     catch_up: CatchUpReport | None = None
+    opening_ns: tuple[int, int] | None = None
+    events: recorder.Recording | None = None
+    latency_growth: float = 0.0
     unaffected: recorder.Recording | None = None
 
     @property
@@ -71,12 +77,14 @@ class WorkerReport:
 
     Attributes:
         begun_ns: When its measurement began.
+        entry: The index of its writer in the model.
         sent: The writes that were due; `puts` of them have succeeded, in `writing_s` seconds.
         partial_outage: Only the first writer looks for it, in the logs of all writers.
         counters: What the driver has counted.
     """
 
     begun_ns: int = 0
+    entry: int = 0
     sent: int = 0
     puts: int = 0
     writing_s: float = 0.0
@@ -107,17 +115,18 @@ def merge(workers: Sequence[WorkerReport]) -> WatchResult:
     delivered = sum(group.delivered for group in groups)
     responses = sum(group.responses for group in groups)
     puts = sum(worker.puts for worker in workers)
-    writing_s = max(worker.writing_s for worker in workers)
     first_ns = min((worker.begun_ns for worker in workers if worker.sent), default=workers[0].begun_ns)
     last_ns = max((group.last_seen_ns for group in groups), default=0)
+    opening_ns = [time_ns for group in groups for time_ns in group.opening_ns or ()]
     return WatchResult(
         watchers=sum(group.watchers for group in groups),
         streams=sum(group.streams for group in groups),
+        opening_ms=round((max(opening_ns) - min(opening_ns)) / 1e6, 3) if opening_ns else None,
         watchers_by_endpoint=dict(sorted(endpoints.items())),
         sent=sum(worker.sent for worker in workers),
         puts=puts,
         partial_outage=next((worker.partial_outage for worker in workers if worker.partial_outage), None),
-        puts_per_s=puts / writing_s if writing_s else 0.0,
+        puts_per_s=_find_puts_per_s(workers),
         expected=sum(group.expected for group in groups),
         delivered=delivered,
         lost=tally.lost,
@@ -149,8 +158,19 @@ def merge(workers: Sequence[WorkerReport]) -> WatchResult:
     )
 
 
+def _find_puts_per_s(workers: Sequence[WorkerReport]) -> float:
+    """Adds up the entries of `writers`. Their times differ: two writes at 0.5 per second take 4 s, even in a run of 3 s."""
+    puts: Counter[int] = Counter()
+    writing_s: dict[int, float] = {}
+    for worker in workers:
+        puts[worker.entry] += worker.puts
+        writing_s[worker.entry] = max(writing_s.get(worker.entry, 0.0), worker.writing_s)
+    return sum((puts[entry] / seconds for entry, seconds in writing_s.items() if seconds), 0.0)
+
+
 def _merge_groups(workers: Sequence[WorkerReport]) -> list[GroupResult]:
     merged: dict[str, GroupResult] = {}
+    recordings: dict[str, list[recorder.Recording]] = {}
     for worker in workers:
         if (group := worker.group) is not None:
             total = merged.get(group.name, GroupResult(name=group.name))
@@ -166,7 +186,12 @@ def _merge_groups(workers: Sequence[WorkerReport]) -> list[GroupResult]:
                 undelivered=total.undelivered + group.tally.undelivered,
                 terminated=total.terminated + worker.counters["terminated"],
                 relists=total.relists + worker.counters["relists"],
+                latency_growth=round(max(total.latency_growth, group.latency_growth), 4),
             )
+            if group.events is not None and group.events.operations:
+                recordings.setdefault(group.name, []).append(group.events)
+    for name, events in recordings.items():
+        merged[name] = replace(merged[name], latency_ms=Latency.of(recorder.merge_histograms(events)))
     return list(merged.values())
 
 

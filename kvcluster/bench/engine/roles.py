@@ -73,7 +73,7 @@ def assign_roles(plan: Plan, model: Model) -> list[Role]:
 
 def _divide_writers(plan: Plan, model: Model, entry: int) -> list[Role]:
     writers = model.writers[entry]
-    keys = writers.key_range(model.data)
+    keys = model.find_written_keys(writers)
     limits = []
     if not writers.rate:
         limits.append(writers.clients)

@@ -30,7 +30,7 @@ from kvcluster.bench.engine.preparation import make_driver
 from kvcluster.bench.engine.results import WorkerReport, merge
 from kvcluster.bench.engine.roles import assign_roles
 from kvcluster.bench.measurements import READS, WATCH_OPENS, WRITES
-from kvcluster.bench.model import Model, Writers
+from kvcluster.bench.model import Model, Span, Writers
 from kvcluster.bench.plan import Plan
 from kvcluster.bench.recorder import Recorder
 from kvcluster.bench.workload import BenchWorkload, WorkerContext
@@ -105,11 +105,10 @@ class ModelWorkload(BenchWorkload):
                 context, model, role.group, role.watcher_numbers, self._driver, self._lineages, self._leases
             )
             self._peers.handlers[INCIDENT] = self._group.on_incident
-        keys = range(model.data.preloaded or model.data.keys)
         self._readers: list[Reader] = []
         for readers in role.readers:
             series = context.recorder.series(WATCH_OPENS if readers.request == "watch" else READS)
-            self._readers.append(Reader(context, series, readers, keys, model.data, role.offset_s))
+            self._readers.append(Reader(context, series, readers, model.spans[readers.part], role.offset_s))
         self._writer: Writer | None = None
         if role.writers is not None:
             turn = (writer_index, self._writer_count)
@@ -130,13 +129,17 @@ class ModelWorkload(BenchWorkload):
         if self._conductor is not None:
             self._flow_control = await self._driver.describe_flow_control()
             revision = await self._driver.revision()
-            self._peers.send("preloaded", [revision, await self._preload()])
+            preloads = [await self._preload(span) for span in self._model.disjoint_spans if span.data.preloaded]
+            self._peers.send("preloaded", [revision, preloads])
         messages = await self._peers.gather("preloaded", 1)
         if messages is None:
             raise LoadError(self._context.interrupted or "the run was stopped before it began")
-        revision_before, message = messages[0]
+        revision_before, preloads = messages[0]
         self._revision = revision_before
-        preload = self._add_writes(message)
+        preload = WriteLog([], [], [], [])
+        for message in preloads:
+            for column, values in zip(preload, self._add_writes(message), strict=True):
+                column.extend(values)
         self._context.durability.acknowledge(self._revision)
         if self._group is not None:
             await self._group.prepare(revision_before, max(preload.stamps, default=0))
@@ -145,17 +148,15 @@ class ModelWorkload(BenchWorkload):
         if self._writer is not None:
             await self._writer.connect(self._driver, preload)
 
-    async def _preload(self) -> dict[str, Any]:
+    async def _preload(self, span: Span) -> dict[str, Any]:
         """Writes the preloaded keys and their history, and returns the message about them. Raises LoadError if a write fails."""
-        data = self._model.data
-        if not data.preloaded:
-            return self._describe_writes(None, 0)
+        data = span.data
         # A store that only serves Kubernetes, such as kine, may have transactions but no puts.
         transactions = any(writers.transactions for writers in self._model.writers)
         settings = Writers(clients=PRELOAD_CLIENTS, transactions=transactions)
         writer_class = _choose_writer(self._model, settings)
         recorder = Recorder(self._context.now)
-        writer = writer_class(self._context, recorder, settings, range(data.preloaded))
+        writer = writer_class(self._context, recorder, settings, span.keys[: data.preloaded])
         writer.is_preload = True
         await writer.connect(self._driver, WriteLog([], [], [], []))
         await writer.runner.run(total=data.preloaded + data.history, until_failure=True)
@@ -223,6 +224,7 @@ class ModelWorkload(BenchWorkload):
                 reader.runner.finish()
         for task in reading:
             await task
+        self._context.mark_load()
         if messages is not None and self._conductor is not None and phase == "measurement":
             self._measured_logs = [(message["entry"], WriteLog(*message["log"])) for message in messages]
         has_lists = any(readers.request == "list" for readers in self._role.readers)
@@ -310,6 +312,7 @@ class ModelWorkload(BenchWorkload):
         runner = self._writer.runner if self._writer else None
         return WorkerReport(
             begun_ns=runner.first_ns if runner else self._begun_ns,
+            entry=self._role.entry,
             sent=runner.sent if runner else 0,
             puts=runner.sent - runner.failed if runner else 0,
             writing_s=runner.duration_s() if runner else 0.0,

@@ -32,7 +32,6 @@ from kvcluster.bench.model import Readers, Watchers, Writers
 from kvcluster.bench.observer import observe_member
 from kvcluster.bench.ownership import check_compaction, check_overwrites
 from kvcluster.bench.permissions import check_permissions
-from kvcluster.client import prefix_end
 from kvcluster.errors import NotSupportedForLearnerError
 from kvcluster.wire import Outcome, codes
 
@@ -53,7 +52,7 @@ class EtcdDriver:
     def __init__(self, context: DriverContext) -> None:
         self._context = context
         self._plan = context.plan
-        self._codec = Codec(context.plan, context.model.data.keys)
+        self._codec = Codec(context.plan, context.model)
         self._writers: list[Putter | LeasePutter | TransactionWriter] = []
         self._watchers: EtcdWatchers | None = None
         self._read_channels: list[ReconnectingChannel] = []
@@ -130,15 +129,14 @@ class EtcdDriver:
                 done(ticket, None, Listed(request.revision, items, self._codec.parse_item))
 
         def read(ticket: int, key: int) -> None:
-            request = pb.RangeRequest(key=self._codec.keys[key], serializable=not readers.consistent)
+            request = pb.RangeRequest(key=self._codec.name(key), serializable=not readers.consistent)
             if readers.request == "list":
-                request.key = self._codec.prefix
-                request.range_end = prefix_end(self._codec.prefix)
+                request.key, request.range_end = self._codec.prefix_range(readers.part, key)
                 request.limit = readers.page_size
             send(ticket, request, [])
 
         def watch(ticket: int, key: int) -> None:
-            open_and_cancel_watch(channels[ticket % len(channels)], self._codec.keys[key], partial(finish, ticket))
+            open_and_cancel_watch(channels[ticket % len(channels)], self._codec.name(key), partial(finish, ticket))
 
         return watch if readers.request == "watch" else read
 
@@ -188,7 +186,7 @@ class EtcdDriver:
 
     async def _read_key(self, key: int) -> pb.RangeResponse:
         """Makes a linearizable read, which waits for the end of an outage and avoids a learner. Raises LoadError."""
-        request = pb.RangeRequest(key=self._codec.keys[key]).SerializeToString()
+        request = pb.RangeRequest(key=self._codec.name(key)).SerializeToString()
         async with self._connect() as channel:
             outcome = await channel.call(RANGE, request, self._plan.timeout_s)
         if outcome.ok:

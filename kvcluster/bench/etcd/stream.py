@@ -19,7 +19,7 @@ from google.protobuf.message import DecodeError
 from kvcluster import pb
 from kvcluster.bench.channels.connections import BenchChannel
 from kvcluster.bench.driver import Batch, Deliveries, Watcher
-from kvcluster.bench.etcd.codec import EVENT_TAG, Codec
+from kvcluster.bench.etcd.codec import Codec
 from kvcluster.bench.model import Watchers
 from kvcluster.support.encoding.varints import read_varint
 from kvcluster.wire import ClientStream, Outcome
@@ -33,6 +33,8 @@ ALL_WATCHERS = -1
 # The first bytes of the fields of a WatchResponse.
 _HEADER_TAG = 0x0A
 _WATCH_ID_TAG = 0x10
+_CREATED = b"\x18\x01"
+"""What follows the watch id in a confirmation."""
 
 
 @dataclass(slots=True)
@@ -109,20 +111,12 @@ class WatchStream:
         self._call.cancel()
 
     def _create_next(self) -> None:
-        if self._unconfirmed or not self._unsent:
-            return
-        group, first = self._context.group, self._unsent[0]
-        key, range_end = self._context.codec.key_range(first.keys, is_prefix=group.watched == "prefix")
-        create = pb.WatchCreateRequest(
-            key=key,
-            range_end=range_end,
-            start_revision=first.revision + 1,
-            prev_kv=group.prev_kv,
-            progress_notify=group.progress_notify,
-        )
-        while self._unsent and (self._unsent[0].keys, self._unsent[0].revision) == (first.keys, first.revision):
-            self._unconfirmed.append(self._unsent.popleft())
-            self._send(pb.WatchRequest(create_request=create))
+        context, unsent = self._context, self._unsent
+        keys, revision = unsent[0].keys, unsent[0].revision
+        request = context.codec.create_request(context.group, keys, revision + 1)
+        while unsent and unsent[0].keys == keys and unsent[0].revision == revision:
+            self._unconfirmed.append(unsent.popleft())
+            self._call.send(request)
 
     def _send(self, request: pb.WatchRequest) -> None:
         self._call.send(request.SerializeToString())
@@ -133,7 +127,7 @@ class WatchStream:
             0a length header | 10 watch id | 5a length event  5a length event …
                                              └── the body: the same bytes for every watcher that gets these events
 
-        The watch id 0 is not encoded. Messages of any other shape are decoded in full.
+        The watch id 0 is not encoded. A confirmation has _CREATED as its body. Messages of any other shape are decoded in full.
         """
         if self._read_rate is not None and not is_queued:
             self._enqueue(payload)
@@ -142,10 +136,8 @@ class WatchStream:
             at = payload[1] + 2
             if payload[0] != _HEADER_TAG or payload[1] > 0x7F:
                 watch_id = None
-            elif payload[at] == EVENT_TAG:
-                watch_id = 0
             elif payload[at] != _WATCH_ID_TAG:
-                watch_id = None
+                watch_id = 0
             elif payload[at + 1] < 0x80:
                 watch_id = payload[at + 1]
                 at += 2
@@ -162,7 +154,30 @@ class WatchStream:
             if last.batch is not None:
                 self._by_id[watch_id].deliver(last.batch)
                 return
-        self._decode(payload)
+        if watch_id is not None and payload[at:] == _CREATED:
+            self._on_created(watch_id)
+            self._continue_creating()
+        else:
+            self._decode(payload)
+
+    def _on_created(self, watch_id: int | None) -> Watcher | None:
+        """Returns the watcher to which a confirmation belongs. Without an id, the server has rejected that watcher."""
+        if not self._unconfirmed:
+            self._context.deliveries.reject("the server confirmed a watcher that was never requested")
+            return None
+        watcher = self._unconfirmed.popleft()
+        if watch_id is not None:
+            self._by_id[watch_id] = watcher
+            watcher.confirm(watcher.revision)
+        return watcher
+
+    def _continue_creating(self) -> None:
+        if self._unconfirmed:
+            return
+        if self._unsent:
+            self._create_next()
+        else:
+            self._context.on_confirmed()
 
     def _decode(self, payload: bytes) -> None:
         deliveries = self._context.deliveries
@@ -173,13 +188,9 @@ class WatchStream:
             return
         watcher = self._by_id.get(response.watch_id)
         if response.created:
-            if not self._unconfirmed:
-                deliveries.reject("the server confirmed a watcher that was never requested")
+            watcher = self._on_created(None if response.canceled else response.watch_id)
+            if watcher is None:
                 return
-            watcher = self._unconfirmed.popleft()
-            if not response.canceled:
-                self._by_id[response.watch_id] = watcher
-                watcher.confirm(watcher.revision)
 
         if response.events and watcher is None:
             deliveries.reject(f"the server sent events for the unknown watch id {response.watch_id}")
@@ -196,9 +207,8 @@ class WatchStream:
             elif watcher is not None:
                 watcher.progress(response.header.revision)
 
-        self._create_next()
-        if response.created and self.is_confirmed:
-            self._context.on_confirmed()
+        if response.created or response.canceled:
+            self._continue_creating()
 
     def _on_cancelled(self, watcher: Watcher, response: pb.WatchResponse) -> None:
         if not response.created:

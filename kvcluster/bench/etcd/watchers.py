@@ -64,6 +64,8 @@ class EtcdWatchers:
         self._tasks = make_tasks(context.interrupt)
         self._confirmed: asyncio.Future[None] | None = None
         """It exists while `connect` waits for the confirmations."""
+        self._awaited: list[Watcher] = []
+        """The watchers that `connect` has not found confirmed yet."""
 
     async def connect(self) -> None:
         plan = self._context.plan
@@ -73,6 +75,7 @@ class EtcdWatchers:
             for watcher in self._watchers:
                 watcher.start_after(revision)
 
+        self._awaited = []
         self._confirmed = confirmed = asyncio.get_running_loop().create_future()
         try:
             await run_all(*map(self._open_connection, self._layout))
@@ -158,7 +161,11 @@ class EtcdWatchers:
     def _on_confirmed(self) -> None:
         if self._confirmed is None or self._confirmed.done():
             return
-        if all(watcher.is_confirmed for watcher in reversed(self._watchers)):
+        while self._awaited and self._awaited[-1].is_confirmed:
+            self._awaited.pop()
+        if not self._awaited:  # a stream may have ended since its confirmation
+            self._awaited = [watcher for watcher in self._watchers if not watcher.is_confirmed]
+        if not self._awaited:
             self._confirmed.set_result(None)
 
     def _fail_connect(self, message: str) -> bool:

@@ -192,7 +192,7 @@ class TransactionWriter(_Connections):
                 self._context.durability.record_write(response.header.revision, unary.TXN, transaction)
             self._done(ticket, response.header.revision, None)
         elif verb == CREATE:
-            request = pb.RangeRequest(key=self._codec.keys[key]).SerializeToString()
+            request = pb.RangeRequest(key=self._codec.name(key)).SerializeToString()
             self._connection(ticket).call_unary(RANGE, request, partial(self._on_existing_key, ticket))
         else:
             kvs = [kv for operation in response.responses for kv in operation.response_range.kvs]

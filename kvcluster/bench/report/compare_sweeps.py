@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from kvcluster.bench.plan import PlanError
+from kvcluster.bench.plan import Plan, PlanError
 from kvcluster.bench.report.compare import find_different_settings
 from kvcluster.bench.report.sweep import SweepReport, build_sweep_text
+from kvcluster.bench.sweep import Curve
 from kvcluster.bench.sweep.settings import build_step_plan
 
 
@@ -12,6 +13,14 @@ def compare_sweeps_text(name_a: str, a: SweepReport, name_b: str, b: SweepReport
     """Formats the knees of both sweeps, and their ratio if it has a meaning. The text has a trailing newline."""
     sections = [f"{name}\n{build_sweep_text(report)}" for name, report in ((name_a, a), (name_b, b))]
     return "\n".join([*sections, _describe_ratio(a, b)]) + "\n"
+
+
+def _build_plan(curve: Curve, load: float) -> Plan:
+    """Returns the plan that a step with this load would have had, from that of the first step."""
+    first = curve.steps[0]
+    if curve.sweep.vary == "load":  # the model of the first step is already scaled
+        load /= first.load
+    return build_step_plan(first.result.plan, curve.sweep, load)
 
 
 def _describe_ratio(a: SweepReport, b: SweepReport) -> str:
@@ -28,7 +37,7 @@ def _describe_ratio(a: SweepReport, b: SweepReport) -> str:
     # The plans of two steps with the same load differ only in the settings that the user chose.
     load = max(curve_a.knee, curve_b.knee)
     try:
-        plans = [build_step_plan(curve.steps[0].result.plan, curve.sweep, load) for curve in (curve_a, curve_b)]
+        plans = [_build_plan(curve, load) for curve in (curve_a, curve_b)]
     except PlanError:  # for example, the watchers of one sweep cannot be divided into the streams of the other
         return "No ratio: the workloads differ."
     if difference := next(find_different_settings(plans), None):

@@ -25,7 +25,7 @@ COLUMNS = ("s", "span_s", "ops", "errors", "p50_ms", "p99_ms", "max_ms")
 # The JSON of a sweep, without the keys that follow from the others, such as the knee. `from_json` checks these types.
 @dataclass(frozen=True)
 class _SavedStep:
-    load: int
+    load: float
     verdict: Verdict
     reasons: list[str]
     achieved_rate: float
@@ -34,8 +34,8 @@ class _SavedStep:
 
 @dataclass(frozen=True)
 class _SavedSearch:
-    start: int
-    maximum: int
+    start: float
+    maximum: float
     precision: float
     max_steps: int
 

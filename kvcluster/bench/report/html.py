@@ -9,7 +9,12 @@ from typing import Any
 from kvcluster.bench.advice import explain_doubts
 from kvcluster.bench.measurements import WatchResult
 from kvcluster.bench.metrics import METRICS, format_number, metrics_of
-from kvcluster.bench.report.notes import describe_backlog, describe_environment, describe_server_metrics
+from kvcluster.bench.report.notes import (
+    describe_backlog,
+    describe_elections,
+    describe_environment,
+    describe_server_metrics,
+)
 from kvcluster.bench.report.plots import draw_svgs
 from kvcluster.bench.report.scenario import describe_scenario, describe_violations, watch_warnings
 from kvcluster.bench.report.tables import Table, explain_untimed_events, group_table, series_table
@@ -57,7 +62,8 @@ def build_html(result: Result) -> str:
         f'<p class="bad">{escape(str(claim))}</p>' for claim in result.claims if claim.outcome is not Outcome.PASSED
     ]
     fragments += ['<div class="cards">', *(_card(*card) for card in _cards(result)), "</div>"]
-    notes = [*describe_backlog(result), *result.notes, *_watch_notes(result.watch), *describe_environment(result)]
+    notes = [*describe_elections(result), *describe_backlog(result), *result.notes, *_watch_notes(result.watch)]
+    notes += describe_environment(result)
     for server in result.server_metrics:
         notes += describe_server_metrics(server)
     delay = f"{format_number(result.generator.longest_delay_ms)} ms"
@@ -127,6 +133,8 @@ def _metrics(result: Result) -> str:
 
 def _deliveries(watch: WatchResult) -> str:
     rows = [(name, f"{watch[name]:,}") for name in ("watchers", "streams", "puts", "expected", "delivered")]
+    if watch.opening_ms is not None:
+        rows.append((METRICS["opening_ms"].title, f"{format_number(watch.opening_ms)} ms"))
     for percentile, value in watch.skew_ms.to_json().items():
         rows.append((f"skew {percentile}", f"{format_number(value)} ms"))
     return _table(rows)

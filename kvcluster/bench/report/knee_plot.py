@@ -24,6 +24,7 @@ from kvcluster.bench.report.sweep import (
     describe_sweep_host,
     describe_workload,
     format_knee,
+    format_load,
     load_unit,
 )
 from kvcluster.bench.sweep import Curve
@@ -93,6 +94,6 @@ def _plot_curve(axes: Any, curve: Curve, metric: str, color: str, label: str) ->
         axes.plot(load, latency, color=color, linestyle="none", **MARKERS[verdict])
     if (knee := curve.knee) is not None:
         axes.plot(knee, line[knee], color=color, marker="o", markersize=13, markerfacecolor="none")
-        note = f"knee {'≥ ' if curve.is_lower_bound else ''}{knee:,}"
+        note = f"knee {'≥ ' if curve.is_lower_bound else ''}{format_load(knee)}"
         axes.annotate(note, (knee, line[knee]), (9, -13), textcoords="offset points", color=color, fontweight="bold")
     axes.margins(0.12)

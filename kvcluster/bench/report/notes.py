@@ -1,4 +1,4 @@
-"""The lines about the environment, the server's metrics and a backlog, which the reports share."""
+"""The lines about the environment, the server's metrics, elections and a backlog, which the reports share."""
 
 from __future__ import annotations
 
@@ -59,6 +59,27 @@ def describe_server_metrics(server: ServerMetrics) -> list[str]:
     if server.error:
         lines.append(f"/metrics of {server.endpoint} could not {'always ' if peaks else ''}be read: {server.error}")
     return lines
+
+
+def describe_elections(result: Result) -> list[str]:
+    """Returns a report line on whether the leader of an etcd changed, and when."""
+    terms = result.raft_terms
+    if terms is None:
+        return []
+    if terms.before is None or terms.elections is None:
+        return ["It is unknown whether the leader changed: the cluster did not tell its Raft term, or lost its data."]
+    if not terms.elections:
+        return ["The leader did not change."]
+    preparation = "while the keys were preloaded and the watchers opened" if result.watch else "before the load began"
+    if terms.ready is None:
+        moment = f"{preparation}, or during the run"
+    elif terms.ready == terms.before:
+        moment = "during the run"
+    elif terms.ready == terms.before + terms.elections:
+        moment = preparation
+    else:
+        moment = f"{preparation}, and during the run"
+    return [f"The leader changed {moment}: the cluster held {pluralize(terms.elections, 'election')}."]
 
 
 def describe_backlog(result: Result) -> list[str]:

@@ -72,7 +72,12 @@ def load_unit(report: SweepReport) -> str:
         return "changes/s"
     if report.vary == "rate":
         return "writes/s" if report.workload in WATCH_WORKLOADS else "requests/s"
-    return "watchers" if report.vary == "watchers" else "bytes"
+    return {"watchers": "watchers", "val-size": "bytes", "load": "times this load"}[report.vary]
+
+
+def format_load(load: float) -> str:
+    """Formats a rate, a count or a factor, as in "12,800" and "3.5"."""
+    return f"{load:,.12g}"
 
 
 def describe_workload(report: SweepReport) -> str:
@@ -86,11 +91,17 @@ def describe_workload(report: SweepReport) -> str:
         "rate": f"{format_number(plan.rate)} {load_unit(replace(report, vary='rate'))}",
         "val-size": f"values of {pluralize(plan.val_size, 'byte')}" if report.workload != "lease" else "",
     }
+    if plan.model is not None and plan.model.parts:
+        fixed["val-size"] = pluralize(len(plan.model.parts), "part")
     if report.workload == CLIENT_WORKLOAD:
         fixed["val-size"] = f"{plan.objects:,} {plan.resource} of {plan.val_size:,} bytes"
     phrases = [phrase for name, phrase in fixed.items() if phrase and name != report.vary]
     phrases += _describe_connections(plan, is_varying_watchers=report.vary == "watchers")
     phrases.append(f"steps of {plan.duration_s:g} s")
+    if report.vary == "load":
+        first = next(step for _, curve in report.curves for step in curve.steps)
+        if first.load != 1:
+            return f"{report.workload}, at {format_load(first.load)} times this load: {', '.join(phrases)}"
     return f"{report.workload}: {', '.join(phrases)}"
 
 
@@ -121,7 +132,8 @@ def format_knee(report: SweepReport, curve: Curve) -> str:
     """Returns the highest sustained load of a curve, such as "at least 800 writes/s"."""
     if curve.knee is None:
         return "no step was sustained"
-    return f"{'at least ' if curve.is_lower_bound else ''}{curve.knee:,} {load_unit(report)}"
+    knee = f"{'at least ' if curve.is_lower_bound else ''}{format_load(curve.knee)} {load_unit(report)}"
+    return f"sustains {knee}" if report.vary == "load" else knee
 
 
 def describe_curve_doubts(curve: Curve) -> list[str]:
@@ -137,7 +149,7 @@ def _explain_knee(report: SweepReport, curve: Curve) -> list[str]:
         lines.append(f"That is {result.throughput:,.0f} events/s.")
     if (violating := curve.first_violating_step) is not None:
         violations = " ".join(describe_violations(violating.result.watch))
-        lines.append(f"At {violating.load:,} {load_unit(report)}: {violations}")
+        lines.append(f"At {format_load(violating.load)} {load_unit(report)}: {violations}")
     lines += describe_curve_doubts(curve)
     if curve.interrupted:
         return [*lines, f"The sweep was interrupted: {curve.interrupted}."]
@@ -145,12 +157,20 @@ def _explain_knee(report: SweepReport, curve: Curve) -> list[str]:
     if limit is None:
         return [*lines, "The sweep reached its highest load. Raise --max."]
     outcome = "failed" if limit.verdict == "failed" else "is inconclusive"
-    lines.append(f"{limit.load:,} {load_unit(report)} {outcome}: {'; '.join(limit.reasons)}.")
+    lines.append(f"{format_load(limit.load)} {load_unit(report)} {outcome}: {'; '.join(limit.reasons)}.")
     return [*lines, *explain_doubts(results[limit.load])]
 
 
 def _header(report: SweepReport) -> list[str]:
-    return [load_unit(report), "achieved/s", "p50 ms", "p99 ms", "max ms", "generator", "verdict"]
+    return [
+        "factor" if report.vary == "load" else load_unit(report),
+        "achieved/s",
+        "p50 ms",
+        "p99 ms",
+        "max ms",
+        "generator",
+        "verdict",
+    ]
 
 
 def _cells(step: Step) -> list[str]:
@@ -160,7 +180,7 @@ def _cells(step: Step) -> list[str]:
     if step.verdict != "inconclusive" and (doubts := find_doubts(result)):
         verdict += f" ({'; '.join(doubts)})"
     generator = f"{result.generator.cpu_share:.0%} CPU"
-    return [f"{step.load:,}", f"{step.achieved_rate:,.0f}", *latencies, generator, verdict]
+    return [format_load(step.load), f"{step.achieved_rate:,.0f}", *latencies, generator, verdict]
 
 
 def _align(cells: Sequence[str]) -> str:
@@ -188,7 +208,8 @@ def build_sweep_text(report: SweepReport) -> str:
     """Formats the knee of each curve, with a trailing newline."""
     lines = [f"Highest sustainable load with {' and '.join(report.slo)} ({describe_workload(report)}):"]
     for name, curve in report.curves:
-        lines.append(f"  {name}: {format_knee(report, curve)}")
+        group = curve.failing_group if report.vary == "load" else None
+        lines.append(f"  {name}: {format_knee(report, curve)}" + (f"; the group {group} fails first" if group else ""))
         lines += [f"    {line}" for line in _explain_knee(report, curve)]
         lines += [f"    {claim}" for claim in curve.claims]
     return "\n".join([*lines, *describe_sweep_host(report)]) + "\n"

@@ -51,12 +51,14 @@ def explain_untimed_events(result: Result) -> list[str]:
 
 
 def group_table(watch: WatchResult) -> Table:
-    """Returns the deliveries to each group of watchers, or no rows if there is only one group."""
+    """Returns the events and the latency of each group of watchers, or no rows if there is only one group."""
     if len(watch.groups) < 2:
         return []
-    table: Table = [("group", "watchers", "expected", "delivered", "undelivered", "terminated", "relists")]
+    counted = ("watchers", "expected", "delivered", "undelivered", "terminated", "relists")
+    table: Table = [("group", *counted, "p50 ms", "p99 ms", "max ms")]
     for group in watch.groups:
         name = f"{group.name} (slow or disconnected)" if group.is_slow else group.name
-        counts = (group.watchers, group.expected, group.delivered, group.undelivered, group.terminated, group.relists)
-        table.append((name, *(f"{count:,}" for count in counts)))
+        latency = group.latency_ms
+        latencies = [format_number(latency[rank]) if latency else "–" for rank in ("p50", "p99", "max")]
+        table.append((name, *(f"{group[column]:,}" for column in counted), *latencies))
     return table

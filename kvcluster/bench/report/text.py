@@ -11,7 +11,12 @@ from kvcluster.bench.advice import explain_doubts
 from kvcluster.bench.histogram import Histogram
 from kvcluster.bench.measurements import WatchResult
 from kvcluster.bench.metrics import METRICS, SCENARIO_METRICS, format_number, metrics_of
-from kvcluster.bench.report.notes import describe_backlog, describe_environment, describe_server_metrics
+from kvcluster.bench.report.notes import (
+    describe_backlog,
+    describe_elections,
+    describe_environment,
+    describe_server_metrics,
+)
 from kvcluster.bench.report.scenario import describe_scenario, describe_violations, watch_warnings
 from kvcluster.bench.report.tables import Table, explain_untimed_events, group_table, series_table
 from kvcluster.bench.result import Result
@@ -22,6 +27,7 @@ BAR_WIDTH = 40
 ROWS = 10
 DISTRIBUTION = (10, 25, 50, 75, 90, 95, 99, 99.9, 99.99)
 WATCH_METRICS = (
+    "opening_ms",
     "puts_per_s",
     "fan_out",
     "events_per_response",
@@ -82,6 +88,8 @@ def build_text(result: Result) -> str:
         lines += [f"  [{count}]\t{message}" for message, count in errors]
     if violations := describe_violations(result.watch):
         lines += ["", *violations]
+    if elections := describe_elections(result):
+        lines += ["", *elections]
     lines += ["", f"Outcome: {result.outcome}", *(f"  {claim}" for claim in result.claims)]
     return "\n".join(lines) + "\n"
 

@@ -16,7 +16,7 @@ from kvcluster.bench.plan import Plan, PlanError
 from kvcluster.bench.result import Result
 from kvcluster.bench.sweep.search import History, find_bracket
 from kvcluster.bench.sweep.settings import Sweep, build_search, build_step_plan, parse_slo
-from kvcluster.bench.sweep.steps import Step, evaluate_step, find_lost_work
+from kvcluster.bench.sweep.steps import Step, evaluate_step, find_failing_group, find_lost_work
 from kvcluster.bench.workers import run_plan
 from kvcluster.harness.claims import Claim, Outcome, derive_outcome
 from kvcluster.support.predicates import check_callback
@@ -40,7 +40,7 @@ class Curve:
     has_reached_write_limit: bool = False
 
     @property
-    def knee(self) -> int | None:
+    def knee(self) -> float | None:
         """The highest sustained load, or None if no step was sustained."""
         return find_bracket(_history(self.steps)).sustained
 
@@ -49,6 +49,14 @@ class Curve:
         """The step with the lowest load that was not sustained, or None if all were."""
         load = find_bracket(_history(self.steps)).not_sustained
         return next((step for step in reversed(self.steps) if step.load == load), None)
+
+    @property
+    def failing_group(self) -> str | None:
+        """The group of watchers that is worst off in the step `limit`, or None if no group has made that step fail."""
+        limit = self.limit
+        if limit is None or limit.verdict != "failed":
+            return None
+        return find_failing_group(limit.result, [parse_slo(expression) for expression in self.sweep.slo])
 
     @property
     def is_lower_bound(self) -> bool:
@@ -126,6 +134,7 @@ class Curve:
             "knee": self.knee,
             "is_lower_bound": self.is_lower_bound,
             "limit": limit and {"load": limit.load, "verdict": limit.verdict, "reasons": limit.reasons},
+            "failing_group": self.failing_group,
             "doubts": self.doubts,
             "interrupted": self.interrupted,
             "has_reached_write_limit": self.has_reached_write_limit,
@@ -184,7 +193,7 @@ async def run_sweep(
             if not steps:
                 raise
             return Curve(sweep=sweep, steps=steps, interrupted=str(error))
-        steps.append(evaluate_step(load, result, slo))
+        steps.append(evaluate_step(load, result, slo, judges_groups=sweep.vary == "load"))
         if on_step is not None:
             on_step(steps[-1])
     return Curve(sweep=sweep, steps=steps)

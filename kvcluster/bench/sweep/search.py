@@ -8,19 +8,20 @@ may have been busy for a moment. If it stays inconclusive, the search continues 
 
 from __future__ import annotations
 
+import math
 from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
 Verdict = Literal["sustained", "failed", "inconclusive"]
-History = Sequence[tuple[int, Verdict]]
+History = Sequence[tuple[float, Verdict]]
 """The load and the verdict of each step, in the order in which they ran."""
 
 
 class Bracket(NamedTuple):
     """The highest sustained load, and the lowest load that was not sustained. None: there is no such step."""
 
-    sustained: int | None
-    not_sustained: int | None
+    sustained: float | None
+    not_sustained: float | None
 
 
 def find_bracket(history: History) -> Bracket:
@@ -32,6 +33,11 @@ def find_bracket(history: History) -> Bracket:
     )
 
 
+def round_down(load: float, granularity: float) -> float:
+    """Returns the highest multiple of `granularity` up to `load`, without the noise of binary fractions, as in 0.29 / 0.01."""
+    return round(math.floor(round(load / granularity, 6)) * granularity, 6)
+
+
 class Search(NamedTuple):
     """The limits of a search.
 
@@ -39,15 +45,15 @@ class Search(NamedTuple):
         start: The first load.
         maximum: The highest load to try.
         precision: The search stops when the bracket's width is at most this fraction of its lower bound.
-        granularity: All loads are multiples of it, including `start` and `maximum`.
+        granularity: All loads are multiples of it, including `start` and `maximum`. If it is an int, so is each load.
     """
 
-    start: int
-    maximum: int
+    start: float
+    maximum: float
     precision: float
-    granularity: int = 1
+    granularity: float = 1
 
-    def next_load(self, history: History) -> int | None:
+    def next_load(self, history: History) -> float | None:
         """Returns the load of the next step, or None if the search is finished."""
         if not history:
             return self.start
@@ -58,5 +64,5 @@ class Search(NamedTuple):
         if high is None:
             return min(2 * last_load, self.maximum) if last_load < self.maximum else None
         low = low or 0
-        middle = (low + high) // 2 // self.granularity * self.granularity
+        middle = round_down((low + high) / 2, self.granularity)
         return middle if middle > low and high - low > self.precision * low else None

@@ -5,14 +5,16 @@ from __future__ import annotations
 import math
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from typing import Any
+from typing import Any, NamedTuple
 
 from kvcluster.bench.backlog import MAX_GROWTH
 from kvcluster.bench.claims import explain_claim
 from kvcluster.bench.doubts import BUSY_HOST, SATURATED_GENERATOR, THROTTLED
 from kvcluster.bench.durability import LOST_WRITES
 from kvcluster.bench.engine.phases import NOT_SENT
+from kvcluster.bench.measurements import GroupResult
 from kvcluster.bench.metrics import (
+    LATENCIES,
     FailCondition,
     find_doubts_about_limit,
     format_number,
@@ -44,7 +46,7 @@ class Step:
     """One load test of a sweep.
 
     Attributes:
-        load: The rate, the number of watchers, or the size of values in bytes.
+        load: The rate, the number of watchers, the size of values in bytes, or the factor of the model's load.
         verdict: "sustained" if no backlog grew, nothing failed or was lost, and the SLO was met. "inconclusive" if the
             step did not measure the server: the generator was saturated, or a busy host may have changed the verdict.
             Otherwise "failed".
@@ -53,7 +55,7 @@ class Step:
         result: All metrics of the step.
     """
 
-    load: int
+    load: float
     verdict: Verdict
     reasons: list[str]
     achieved_rate: float
@@ -64,12 +66,30 @@ class Step:
         return {**vars(self), "result": self.result.to_json()}
 
 
-def evaluate_step(load: int, result: Result, slo: Sequence[FailCondition]) -> Step:
-    """Returns the step with its verdict. Raises PlanError if the workload does not have a metric of the SLO."""
+class _Miss(NamedTuple):
+    """A limit of the SLO that a step has missed. `group` is "" unless the value is that of one group of watchers."""
+
+    limit: FailCondition
+    value: float
+    group: str = ""
+
+    def __str__(self) -> str:
+        owner = f" of the group {self.group}" if self.group else ""
+        return f"{self.limit.metric}{owner} is {format_number(self.value)}"
+
+
+def evaluate_step(load: float, result: Result, slo: Sequence[FailCondition], *, judges_groups: bool = False) -> Step:
+    """Returns the step with its verdict. Raises PlanError if the workload does not have a metric of the SLO.
+
+    With `judges_groups`, each group of watchers must meet the limits on the latency of events. Otherwise a small group may
+    disappear in the percentiles of a large one.
+    """
     failures = _find_errors(result) + [explain_claim(claim) for claim in find_lost_work(result)]
+    misses = []
     if not result.interrupted:
-        failures += _find_backlog(result) + _find_slo_violations(result, slo)
-    inconclusive_reason = _find_inconclusive_reason(result, slo, has_failed=bool(failures))
+        misses = _find_misses(result, slo, judges_groups=judges_groups)
+        failures += [*_find_backlog(result), *map(str, misses), *_find_elections(result)]
+    inconclusive_reason = _find_inconclusive_reason(result, slo, misses, has_failed=bool(failures))
     return Step(
         load=load,
         verdict="inconclusive" if inconclusive_reason else "failed" if failures else "sustained",
@@ -77,6 +97,32 @@ def evaluate_step(load: int, result: Result, slo: Sequence[FailCondition]) -> St
         achieved_rate=round(_achieved_rate(result), 1),
         result=result,
     )
+
+
+def find_failing_group(result: Result, slo: Sequence[FailCondition]) -> str | None:
+    """Returns the group with a violation; or else the slowest that has missed a limit; or else that with the worst backlog."""
+    groups = result.watch.groups if result.watch else []
+    if wrong := [group for group in groups if group.wrong_watchers]:
+        return max(wrong, key=lambda group: group.wrong_watchers / group.watchers).name
+    for limit in slo:
+        if miss := _find_slowest_group(groups, limit):
+            return miss.group
+    if behind := [group for group in groups if not group.is_slow and group.latency_growth > MAX_GROWTH]:
+        return max(behind, key=lambda group: group.latency_growth).name
+    return None
+
+
+def _find_slowest_group(groups: Sequence[GroupResult], limit: FailCondition) -> _Miss | None:
+    """Returns the worst miss of a limit on the latency of events. A group that is slow on purpose misses nothing."""
+    statistic = limit.metric.removeprefix("healthy_").removesuffix("_ms")
+    if statistic not in LATENCIES:
+        return None
+    misses = [
+        _Miss(limit, group.latency_ms[statistic], group.name)
+        for group in groups
+        if group.latency_ms is not None and not group.is_slow and not limit.is_true(group.latency_ms[statistic])
+    ]
+    return max(misses, key=lambda miss: miss.value, default=None)
 
 
 def find_lost_work(result: Result) -> list[Claim]:
@@ -116,20 +162,33 @@ def _find_backlog(result: Result) -> list[str]:
     return [f"backlog: latency grew by {result.latency_growth * 1e3:,.0f} ms per second"]
 
 
-def _find_missed_limits(result: Result, slo: Sequence[FailCondition]) -> list[FailCondition]:
+def _find_elections(result: Result) -> list[str]:
+    """A load that delays the leader's heartbeats causes an election. A transfer that the model asks for is no fault."""
+    elections = result.raft_terms.elections if result.raft_terms else None
+    if not elections:
+        return []
+    incidents = result.plan.build_model().incidents if result.watch else ()
+    transfers = sum(1 for incident in incidents if incident.action == "leader-change")
+    return ["the leader changed"] if elections > transfers else []
+
+
+def _find_misses(result: Result, slo: Sequence[FailCondition], *, judges_groups: bool) -> list[_Miss]:
     metrics = metrics_of(result)
-    for condition in slo:
-        if condition.metric not in metrics:
-            raise PlanError(f"--slo '{condition}': this run has no {condition.metric}")
-    return [condition for condition in slo if not condition.is_true(metrics[condition.metric])]
+    groups = result.watch.groups if result.watch and judges_groups else []
+    misses = []
+    for limit in slo:
+        if limit.metric not in metrics:
+            raise PlanError(f"--slo '{limit}': this run has no {limit.metric}")
+        if miss := _find_slowest_group(groups, limit):
+            misses.append(miss)
+        elif not limit.is_true(metrics[limit.metric]):
+            misses.append(_Miss(limit, metrics[limit.metric]))
+    return misses
 
 
-def _find_slo_violations(result: Result, slo: Sequence[FailCondition]) -> list[str]:
-    metrics = metrics_of(result)
-    return [f"{limit.metric} is {format_number(metrics[limit.metric])}" for limit in _find_missed_limits(result, slo)]
-
-
-def _find_inconclusive_reason(result: Result, slo: Sequence[FailCondition], *, has_failed: bool) -> str | None:
+def _find_inconclusive_reason(
+    result: Result, slo: Sequence[FailCondition], misses: Sequence[_Miss], *, has_failed: bool
+) -> str | None:
     """Returns why the step is inconclusive, or None."""
     planned = offered_rate(result.plan) * result.plan.duration_s
     if planned < 1:
@@ -140,7 +199,8 @@ def _find_inconclusive_reason(result: Result, slo: Sequence[FailCondition], *, h
         return "the generator lost a worker"
     if result.has_reached_write_limit:
         return "the generator reached its limit of writes"
-    if set(result.error_messages) == {NOT_SENT} and not _find_backlog(result) + _find_slo_violations(result, slo):
+    is_only_unsent = set(result.error_messages) == {NOT_SENT} and not result.interrupted
+    if is_only_unsent and not _find_backlog(result) and not misses:
         return "the generator cannot keep this many requests in flight"
     if SATURATED_GENERATOR in result.doubts:
         return "generator saturated on a busy host" if BUSY_HOST in result.doubts else "generator saturated"
@@ -162,8 +222,7 @@ def _find_inconclusive_reason(result: Result, slo: Sequence[FailCondition], *, h
     if _find_errors(replace(result, errors=result.errors - result.error_messages.get(NOT_SENT, 0))):
         return None
     # One missed limit that no doubt affects, such as a limit on memory, decides the step.
-    missed = [] if result.interrupted else _find_missed_limits(result, slo)
-    doubts_by_limit = [find_doubts_about_limit(limit.metric, result, is_met_upper_limit=False) for limit in missed]
+    doubts_by_limit = [find_doubts_about_limit(miss.limit.metric, result, is_met_upper_limit=False) for miss in misses]
     if result.doubts and not all(doubts_by_limit):
         return None
     if BUSY_HOST in result.doubts:

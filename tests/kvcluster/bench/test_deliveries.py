@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from kvcluster import pb
-from kvcluster.bench import Percentiles, Plan, Watchers
+from kvcluster.bench import DataSet, Model, Percentiles, Plan, Watchers
 from kvcluster.bench.driver import DAMAGED, DELETE, FOREIGN, UPDATE, Deliveries, Watcher
 from kvcluster.bench.engine import deliveries as deliveries_module
 from kvcluster.bench.engine.results import GroupReport, WorkerReport, merge
@@ -20,7 +20,7 @@ from tests.helpers.call_counter import CountedCalls
 
 MS = 1_000_000
 HEADER = pb.ResponseHeader(cluster_id=2**63 + 5, member_id=2**63 + 9, revision=4711, raft_term=2)
-CODEC = Codec(Plan(workload="watch", val_size=32, run_id="ab" * 8), 4)
+CODEC = Codec(Plan(workload="watch", val_size=32, run_id="ab" * 8), Model(data=DataSet(keys=4), watchers=(Watchers(),)))
 
 
 def response(watch_id: int, *revisions: int, **fields: Any) -> bytes:

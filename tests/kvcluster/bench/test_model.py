@@ -20,6 +20,7 @@ from kvcluster.bench import (
     Incident,
     LoadError,
     Model,
+    Part,
     Plan,
     PlanError,
     Readers,
@@ -77,7 +78,7 @@ def plan_of(tmp_path: Path, text: str, url: str = "127.0.0.1:1") -> Plan:
         ("watchers: [{name: a}]\nwatchers: [{name: b}]", 'line 2: key "watchers" already set'),
         ("watcher: []", "the file has the unknown key 'watcher'; did you mean watchers?"),
         ("watchers: [{}, {prevkv: true}]", "watchers[1] has the unknown key 'prevkv'; did you mean prev_kv?"),
-        ("writers: [{x: 1}]", "the keys are rate, clients, "),
+        ("writers: [{x: 1}]", "the keys are part, rate, clients, "),
         ("watchers: {count: 2}", "watchers must be a list"),
         ("watchers: [{count: many}]", "watchers[0].count must be a whole number, not 'many'"),
         ("watchers: [{count: 3e6}, {name: b, count: 3e6}]", "count of all watchers must be at most 5,000,000"),
@@ -109,7 +110,7 @@ def test_the_example_of_the_docs_is_valid_and_every_key_is_documented(tmp_path: 
     guide = (Path(__file__).parents[3] / "docs/bench-file.md").read_text()
     assert plan_of(tmp_path, guide.partition("```yaml")[2].partition("```")[0]).rate == 500
     page = (Path(__file__).parents[3] / "docs/reference/load-test-file.md").read_text()
-    for part in (Model, DataSet, Writers, Readers, Watchers, Incident):
+    for part in (Model, DataSet, Part, Writers, Readers, Watchers, Incident):
         assert [field.name for field in fields(part) if f"`{field.name}`" not in page] == []
 
 
@@ -144,8 +145,9 @@ def test_flags_get_as_much_time_for_a_large_preload_as_a_file():
 )
 def test_the_keys_that_a_watcher_asks_for(watched: Any, expected: tuple[bytes, bytes]):
     keys = Watchers(watched=watched).key_range(6, DataSet(keys=4))
-    codec = Codec(Plan(workload="watch", key_size=8), 4)
-    assert codec.key_range(keys, is_prefix=watched == "prefix") == expected
+    group = Watchers(watched=watched)
+    codec = Codec(Plan(workload="watch", key_size=8), Model(data=DataSet(keys=4), watchers=(group,)))
+    assert codec.key_range(group, keys) == expected
 
 
 def check_everything(result: Result) -> None:

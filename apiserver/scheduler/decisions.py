@@ -10,8 +10,9 @@ from collections import OrderedDict
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
-from apiserver.scheduler.cache.node_sets import NodeSet, find_best, value_of
+from apiserver.scheduler.cache.node_sets import NodeSet, find_best, union, value_of
 from apiserver.scheduler.framework import Status
+from kvcluster.support.wording import join_first
 
 MAX_BYTES = 8 * 2**20
 """The estimated memory for the decisions of one scheduler. Beyond it, the oldest decisions are forgotten."""
@@ -19,6 +20,9 @@ PARTITION_BYTES = 230
 """The memory of a small dict, in CPython 3.15."""
 SET_BYTES = 60
 """The memory of a set of nodes in a dict, besides one bit for each node."""
+MAX_REASONS = 3
+MAX_VICTIMS = 20
+"""An explanation names this many reasons of each filter, and this many victims. It counts the others."""
 
 
 class Decision(NamedTuple):
@@ -33,6 +37,9 @@ class Decision(NamedTuple):
         best: The nodes with the highest sum of scores, if the nodes were scored.
         chosen: The one among them that was chosen.
         failure: Why the cycle ended without a result for any node, such as the error of a plugin. Otherwise "".
+        setback: Why the pod has not been bound to the chosen node, such as a rejection in `permit`. Otherwise "".
+        nominated: The node that `post_filter` has nominated for the pod, in this cycle or an earlier one. Otherwise "".
+        victims: The pods that were preempted for the pod, in this cycle and in earlier ones.
     """
 
     node: str
@@ -43,15 +50,32 @@ class Decision(NamedTuple):
     best: NodeSet
     chosen: NodeSet
     failure: str = ""
+    setback: str = ""
+    nominated: str = ""
+    victims: tuple[str, ...] = ()
 
     def explain(self) -> str:
         """Says which plugin has decided for the chosen node, and which filters have rejected other nodes."""
-        by_filter: dict[str, NodeSet] = {}
+        by_filter: dict[str, dict[Status, NodeSet]] = {}
         for status, nodes in self.rejected.items():
             if status.plugin:  # otherwise the nodes were outside the sample
-                by_filter[status.plugin] = by_filter.get(status.plugin, 0) | nodes
-        rejections = [f"{plugin} rejected {self._name_some(nodes)}" for plugin, nodes in by_filter.items()]
-        return "; ".join([*self._explain_choice(), *rejections])
+                by_filter.setdefault(status.plugin, {})[status] = nodes
+        rejections = []
+        for plugin, by_status in by_filter.items():
+            rejection = f"{plugin} rejected {self._name_some(union(by_status.values()))}"
+            if not self.node:
+                reasons = dict.fromkeys(reason for status in by_status for reason in status.reason.splitlines())
+                rejection += f": {join_first(list(reasons), MAX_REASONS)}" if reasons else ""
+            rejections.append(rejection)
+        return "; ".join([*self._explain_choice(), *rejections, *self._explain_preemption()])
+
+    def _explain_preemption(self) -> list[str]:
+        sentences = []
+        if self.victims:
+            sentences.append(f"it preempted {join_first(self.victims, MAX_VICTIMS)}")
+        if self.nominated and not self.node:
+            sentences.append(f"it was nominated for {self.nominated}")
+        return sentences
 
     def explain_node(self, name: str) -> str:
         """Says which filter has rejected a node, or which scores have decided against it."""
@@ -62,7 +86,8 @@ class Decision(NamedTuple):
         slot = self.names.index(name)
         status = value_of(self.rejected, slot)
         if status is not None and status.plugin:
-            return f"{status.plugin} rejected {name}: {status.reason}"
+            preemption = self._explain_preemption() if name == self.nominated else []
+            return "; ".join([f"{status.plugin} rejected {name}: {status.reason}", *preemption])
         if not self.feasible & 1 << slot:
             return f"{name} was not examined, because percentageOfNodesToScore limits the search"
         if self.scores is None:
@@ -143,11 +168,26 @@ class DecisionLog:
         if (entry := self._decisions.pop(uid, None)) is not None:
             self._size_bytes -= entry[1]
 
+    def amend(self, uid: str, *, setback: str = "", nominated: str = "", victims: tuple[str, ...] = ()) -> None:
+        """Adds what has happened after the scheduling cycle to the pod's last decision."""
+        if (decision := self.find(uid)) is not None:
+            victims = tuple(dict.fromkeys((*decision.victims, *victims)))
+            self._store(
+                uid, decision._replace(setback=setback, nominated=nominated or decision.nominated, victims=victims)
+            )
+
     def add(self, uid: str, decision: Decision) -> None:
+        """Replaces the pod's last decision. A preemption stays, because it explains the next decision too."""
+        previous = self.find(uid)
+        if previous is not None and previous.victims:
+            decision = decision._replace(nominated=previous.nominated, victims=previous.victims)
+        self._store(uid, decision)
+
+    def _store(self, uid: str, decision: Decision) -> None:
         scores = decision.scores or {}
         sets = 3 + len(decision.rejected) + sum(map(len, scores.values()))
         size_bytes = (3 + len(scores)) * PARTITION_BYTES + sets * (SET_BYTES + len(decision.names) // 8)
-        size_bytes += len(decision.failure)
+        size_bytes += len(decision.failure) + len(decision.setback) + sum(map(len, decision.victims))
         if decision.names is not self._last_names:  # decisions share them until a node is added or removed
             self._last_names = decision.names
             size_bytes += 8 * len(decision.names)

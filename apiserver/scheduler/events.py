@@ -26,7 +26,7 @@ NODE_AND_POD_EVENTS = (
 """The events of nodes and pods that a plugin can name."""
 
 ANY_POD_UPDATE = "Pod/UpdateAny"
-"""A change of a pod's annotations, status or other field that no built-in plugin reads. To other plugins, it is a Pod/Update."""
+"""A change of a pod's annotations, status or other field that `Reads.PODS` lacks. Without `pod_hint`, it is a Pod/Update."""
 POLL = "Poll"
 """The end of the pod's own backoff. A plugin asks for it with "*"."""
 
@@ -56,13 +56,13 @@ def list_new_node_events() -> tuple[str, ...]:
     return ("Node/Add",) if is_enabled("TaintChangesRetryFewerPods") else ("Node/Add", "Node/UpdateTaint")
 
 
-def expand_events(events: Iterable[str]) -> list[str]:
-    """Returns the events for which the queue waits, given those that a third-party plugin has named."""
+def expand_events(events: Iterable[str], *, has_pod_hint: bool) -> list[str]:
+    """Returns the events for which the queue waits, given those that a plugin has named."""
     expanded = []
     for event in events:
         if event == "*":
             expanded += [*DEFAULT_EVENTS, POLL]
-        elif event == "Pod/Update":
+        elif event == "Pod/Update" and not has_pod_hint:
             expanded += [event, ANY_POD_UPDATE]
         else:
             expanded.append(event)

@@ -1,6 +1,7 @@
 """The extension points of the scheduling framework, one Protocol each.
 
-A plugin needs no base class. If it inherits from the protocols that it implements, type checkers verify each of its methods.
+Built-in plugins implement the same protocols as those of users. A plugin needs no base class.
+If it inherits from the protocols that it implements, type checkers verify each of its methods.
 Arguments are passed positionally.
 
 If a method raises an exception, times out or returns `error(reason)`, the attempt fails: the pod's condition names the plugin,
@@ -17,7 +18,7 @@ from typing import Any, Protocol
 
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo
-from apiserver.scheduler.framework import CycleState, Status, Tracker
+from apiserver.scheduler.framework import CycleState, Reads, Status, Tracker
 from apiserver.scheduler.handle import Handle
 from apiserver.scheduler.node_to_status import Candidate, NodeToStatus, Nomination
 
@@ -447,6 +448,124 @@ class TrackPlugin(SignPlugin, Protocol):
         """
 
 
+# -- promises that make a plugin faster ---------------------------------------------------------------------------------
+# Each describes the other methods of its own class, so a subclass does not inherit it.
+
+
+class ReadsPlugin(SignPlugin, Protocol):
+    """Keeps cached results for longer. Without it, any change of a node or of its pods invalidates the node's results."""
+
+    @abstractmethod
+    def reads(self, pod: PodInfo, /) -> Reads:
+        """Declares what `filter` and `score` read of a node. Pods of all namespaces then share the results of a signature.
+
+        Args:
+            pod: One of the pods with a signature. If the results depend on its namespace, `sign` must return that too.
+
+        Returns:
+            `Reads.NODE`, `Reads.RESOURCES` or `Reads.PODS`.
+        """
+
+
+class FilterNodesPlugin(FilterPlugin, SignPlugin, Protocol):
+    """Filters many nodes in one call, so that the pod is examined only once."""
+
+    @abstractmethod
+    def filter_nodes(self, state: CycleState, pod: PodInfo, nodes: list[NodeInfo], /) -> list[Status]:
+        """Does what `filter` does, for each of these nodes.
+
+        Args:
+            state: As in `filter`.
+            pod: The pod that is being scheduled.
+            nodes: The nodes without a cached result.
+
+        Returns:
+            The status of each node, in the same order.
+        """
+
+
+class ScoreNodesPlugin(ScorePlugin, SignPlugin, Protocol):
+    """Scores many nodes in one call, so that the pod is examined only once."""
+
+    @abstractmethod
+    def score_nodes(self, state: CycleState, pod: PodInfo, nodes: list[NodeInfo], /) -> list[int]:
+        """Does what `score` does, for each of these nodes.
+
+        Args:
+            state: As in `score`.
+            pod: The pod that is being scheduled.
+            nodes: The nodes without a cached result.
+
+        Returns:
+            The score of each node, in the same order.
+        """
+
+
+class NeedsScorePlugin(ScorePlugin, Protocol):
+    """Lets a plugin without `sign` cost nothing for most pods. Unlike `pre_score`, it needs no list of the nodes."""
+
+    @abstractmethod
+    def needs_score(self, state: CycleState, pod: PodInfo, /) -> bool:
+        """Runs before `pre_score`.
+
+        Args:
+            state: The state of this scheduling attempt.
+            pod: The pod that is being scheduled.
+
+        Returns:
+            False if all nodes would get the same score. Neither `pre_score` nor `score` is then called.
+        """
+
+
+class QueueSignPlugin(NamedPlugin, Protocol):
+    """Lets the queue retry only one of many unschedulable pods, although the plugin has a `post_filter`, or lacks `sign`."""
+
+    @abstractmethod
+    def sign_for_queue(self, pod: PodInfo, /) -> Hashable:
+        """Runs after a rejection.
+
+        Args:
+            pod: The pod that fits on no node.
+
+        Returns:
+            A value that is equal for the pods of a namespace that the plugin treats the same in any one state of the cluster.
+        """
+
+
+class NodeHintPlugin(EnqueueExtensions, Protocol):
+    """Ignores the changes of nodes that cannot help a pod (upstream: QueueingHintFn)."""
+
+    @abstractmethod
+    def node_hint(self, pod: PodInfo, old: NodeInfo | None, new: NodeInfo, /) -> bool:
+        """Examines a new or changed node, if that is among the plugin's `events`.
+
+        Args:
+            pod: A pod that the plugin has rejected.
+            old: The node before the change, or None for a new node.
+            new: The node now.
+
+        Returns:
+            True retries the pod. False leaves it waiting.
+        """
+
+
+class PodHintPlugin(EnqueueExtensions, Protocol):
+    """Ignores the changes of other pods that cannot help a pod, and all changes of only the annotations or the status of pods."""
+
+    @abstractmethod
+    def pod_hint(self, pod: PodInfo, old: PodInfo | None, new: PodInfo | None, /) -> bool:
+        """Examines a change of a pod with a node, if that is among the plugin's `events`.
+
+        Args:
+            pod: A pod that the plugin has rejected.
+            old: The other pod before the change, or None if it is new on its node.
+            new: The other pod now, or None if it is gone.
+
+        Returns:
+            True retries the pod. False leaves it waiting.
+        """
+
+
 Plugin = (
     PreEnqueuePlugin
     | QueueSortPlugin
@@ -477,3 +596,14 @@ OptionalExtension = (
     | RuleCountPlugin
 )
 """The protocols whose methods have an effect only together with an extension point."""
+
+Promise = (
+    ReadsPlugin
+    | FilterNodesPlugin
+    | ScoreNodesPlugin
+    | NeedsScorePlugin
+    | QueueSignPlugin
+    | NodeHintPlugin
+    | PodHintPlugin
+)
+"""The protocols that change no decision if the plugin keeps their promise."""

@@ -14,7 +14,7 @@ from __future__ import annotations
 import math
 import operator
 from collections.abc import Hashable, Iterable, Mapping
-from enum import IntEnum
+from enum import Enum, IntEnum
 from typing import Any, NamedTuple, Protocol
 
 from apiserver.scheduler.cache.node_info import NodeInfo
@@ -36,6 +36,21 @@ class Code(IntEnum):
     UNRESOLVABLE = 3
     WAIT = 4
     SKIP = 5
+
+
+class Reads(Enum):
+    """What the `filter` and the `score` of a `ReadsPlugin` read of a node. The less it is, the longer their results are cached.
+
+    Attributes:
+        NODE: The node's name, labels, annotations, spec, capacity, allocatable resources, images, features and attached volumes,
+            and the type and status of its conditions. The results stay valid when pods come and go.
+        RESOURCES: Only `allocatable`, `requested` and the number of pods, so nodes that agree in these share one result.
+        PODS: All that NODE has, and the spec, labels, owners and termination of the node's pods.
+    """
+
+    NODE = 1
+    RESOURCES = 2
+    PODS = 3
 
 
 class Status(NamedTuple):

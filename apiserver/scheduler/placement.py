@@ -42,12 +42,14 @@ class Explanation(TypedDict, total=False):
         profiles: The names of the scheduler's profiles.
         node: The node of the last decision, or "" if no node fitted. It is missing if the scheduler has no such decision.
         why: As in `Placement`.
+        setback: Why the pod has not been bound to the chosen node, or "".
         scores: As in `Placement`.
     """
 
     profiles: list[str]
     node: str
     why: str
+    setback: str
     scores: dict[str, dict[str, int]]
 
 
@@ -61,7 +63,8 @@ def build_placement(pod: api.Pod | Object, explanation: Explanation) -> Placemen
     if chosen == node:
         return Placement(name, node, explanation["why"], explanation["scores"])
     if chosen and not node:
-        why = f"{chosen} was chosen, but the pod is not bound to it: {explanation['why']}"
+        reasons = "; ".join(filter(None, (explanation.get("setback"), explanation["why"])))
+        why = f"{chosen} was chosen, but the pod is not bound to it: {reasons}"
         return Placement(name, node, why, explanation["scores"])
 
     conditions = (pod.get("status") or {}).get("conditions") or ()

@@ -20,13 +20,13 @@ from apiserver.scheduler.config.plugin_args import IGNORED_ARGS, VALIDATORS, dec
 from apiserver.scheduler.config.plugin_sets import POINTS, expand, implements, score_weights
 from apiserver.scheduler.dra.device_claims import DeviceClaims
 from apiserver.scheduler.plugins import default_plugins
-from apiserver.scheduler.plugins.missing_state import find_missing_states
+from apiserver.scheduler.plugins.default_binder import DefaultBinder
+from apiserver.scheduler.plugins.missing_state import WORK_WITHOUT_PRE_FILTER, find_missing_states
 from apiserver.scheduler.runtime.profile import (
     PluginError,
     SchedulingProfile,
     WeightedPlugin,
     create_plugin,
-    is_built_in,
     load_plugin,
     name_of,
     split_weight,
@@ -192,7 +192,7 @@ def _check_binders(config: ProfileConfig, binders: list[str], plugins: dict[str,
 
     An order that the profile has chosen stays valid, and so do the plugins of a configuration file, as in kube-scheduler.
     """
-    if "DefaultBinder" not in binders or not is_built_in(plugins["DefaultBinder"]):
+    if "DefaultBinder" not in binders or type(plugins["DefaultBinder"]) is not DefaultBinder:
         return
     is_ordered = any(entry[0] == "bind" for entry in (*config.enabled_at, *config.disabled_at))
     for name in binders[binders.index("DefaultBinder") + 1 :]:
@@ -232,6 +232,9 @@ def _build_profile(
     # Extenders, and the stand-ins of plugins/missing_state.py, are used at all of their extension points, before the
     # other plugins.
     first = [*_create_extenders(scheduler_config.extenders), *map(WeightedPlugin, find_missing_states(points))]
+    for name in WORK_WITHOUT_PRE_FILTER:
+        if name in points["filter"] and name not in points["pre_filter"]:
+            points["pre_filter"].append(name)
     weighted = [WeightedPlugin(plugin, weights.get(name, 1)) for name, plugin in plugins.items()]
     percentage = config.percentage_of_nodes_to_score
     if not 0 <= percentage <= 100:

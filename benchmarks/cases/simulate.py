@@ -17,6 +17,8 @@ ROWS = [
     Row("different", "each pod has another request, image and label", "s"),
     Row("occupied", "the same, and each node already has a pod with another request", "s"),
     Row("equal", "all pods are equal", "s"),
+    Row("many", "5,000 pods of 50 kinds on 500 nodes", "s"),
+    Row("plugin", "the same, with a user's score plugin that has `sign` and `reads`", "s"),
 ]
 
 
@@ -29,7 +31,8 @@ def measure(side: Side) -> Figures:
     figures = {}
     for row in ROWS:
         command = [*python_with(side.packages, side.meter), str(SCRIPT)]
-        command += [row.figure, str(nodes), str(pods), side.meter.name]
+        sizes = (nodes // 10, nodes) if row.figure in ("many", "plugin") else (nodes, pods)
+        command += [row.figure, *map(str, sizes), side.meter.name]
         side.meter.read([])  # the process measures itself, so in lockstep only its start can wait for the other side
         figures[row.figure] = float(subprocess.check_output(command))
     return figures

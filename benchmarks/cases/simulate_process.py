@@ -9,10 +9,24 @@ import os
 import sys
 from typing import Any
 
-from apiserver.scheduler import simulate
+from apiserver import scheduler
+from apiserver.scheduler import NodeInfo, PodInfo, SchedulerConfig, simulate
 from benchmarks.meters import METERS, Meter
 
 Object = dict[str, Any]
+
+
+class PreferZone:
+    name = "PreferZone"
+
+    def sign(self, pod: PodInfo) -> None:
+        return None
+
+    def reads(self, pod: PodInfo) -> scheduler.Reads:
+        return scheduler.Reads.NODE  # an older commit has no such name, and never calls this method
+
+    def score(self, state: object, pod: PodInfo, node: NodeInfo) -> int:
+        return 10 if node.labels["topology.kubernetes.io/zone"] == "z0" else 0
 
 
 def build_node(number: int) -> Object:
@@ -29,13 +43,15 @@ def build_pod(name: str, variant: int, **spec: Any) -> Object:
 
 def main(workload: str, node_count: int, pod_count: int, meter: Meter) -> None:
     nodes = [build_node(number) for number in range(node_count)]
-    pods = [build_pod(f"p{number}", 0 if workload == "equal" else number) for number in range(pod_count)]
+    variants = {"equal": 1, "many": 50, "plugin": 50}.get(workload, pod_count)
+    pods = [build_pod(f"p{number}", number % variants) for number in range(pod_count)]
+    config = SchedulerConfig(plugins=[PreferZone] if workload == "plugin" else [])
     if workload == "occupied":
         pods += [build_pod(f"bound-{number}", number, nodeName=f"n{number}") for number in range(node_count)]
     simulate(nodes[:1], pods[:1])  # imports the plugins
 
     work_before = meter.read([os.getpid()])
-    placements = simulate(nodes, pods)
+    placements = simulate(nodes, pods, config)
     work = meter.read([os.getpid()]) - work_before
     assert len(placements) == pod_count
     assert all(placement.node for placement in placements)

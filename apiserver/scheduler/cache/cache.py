@@ -92,8 +92,8 @@ class Cache:
         adds_topology_labels: Whether a binding copies the node's zone and region labels to the pod (the gate
             PodTopologyLabelsAdmission). An assumed pod must equal the bound pod, or its node changes twice.
         records_all_changes: Whether every new version of a node or a pod invalidates the cached results for its node. That is
-            needed for a third-party plugin with `sign`, which may read any field. Otherwise only the fields count that the
-            built-in plugins read.
+            needed for a plugin with `sign` but without `reads`, which may read any field. Otherwise only the fields of
+            `Reads.PODS` count.
 
     Attributes:
         nodes: Immutable NodeInfos, by name.

@@ -199,7 +199,11 @@ def _volume_binding(args: decoded.VolumeBindingArgs, path: str) -> Causes:
     if args.get("bindTimeoutSeconds", 0) < 0:
         rule = "invalid BindTimeoutSeconds, should not be a negative value"
         yield invalid(child(path, "bindTimeoutSeconds"), args["bindTimeoutSeconds"], rule)
-    yield from _shape(args.get("shape", []), child(path, "shape"))
+    if is_enabled("StorageCapacityScoring"):
+        yield from _shape(args.get("shape", []), child(path, "shape"))
+    elif "shape" in args:
+        rule = "unexpected field `shape`, remove it or turn on the feature gate StorageCapacityScoring"
+        yield invalid(child(path, "shape"), args["shape"], rule)
 
 
 VALIDATORS: dict[str, Callable[[Any, str], Causes]] = {
@@ -214,5 +218,5 @@ VALIDATORS: dict[str, Callable[[Any, str], Causes]] = {
 }
 """The built-in plugins that have arguments. The others ignore whatever `pluginConfig` gives them."""
 
-IGNORED_ARGS = ("minCandidateNodesPercentage", "minCandidateNodesAbsolute", "filterTimeout", "shape")
+IGNORED_ARGS = ("minCandidateNodesPercentage", "minCandidateNodesAbsolute", "filterTimeout")
 """The arguments that are validated but not passed to a plugin. docs/scheduler.md lists the differences."""

@@ -9,7 +9,7 @@ from collections.abc import Collection, Mapping, Sequence
 
 from apiserver.scheduler.extension_points import Plugin
 from apiserver.scheduler.runtime.plugin_results import ClusterPlugin
-from apiserver.scheduler.runtime.profile import PluginError, is_built_in
+from apiserver.scheduler.runtime.profile import PluginError
 
 POINTS = {
     "preEnqueue": "pre_enqueue", "queueSort": "sort_key", "preFilter": "pre_filter", "filter": "filter",
@@ -31,11 +31,11 @@ _ONLY_UPSTREAM = {
         "TaintToleration", "NodeAffinity", "NodeResourcesFit", "VolumeBinding", "PodTopologySpread", "InterPodAffinity",
         "NodeResourcesBalancedAllocation",
     ),
-    "score": ("VolumeBinding", "PodTopologySpread", "InterPodAffinity", "ImageLocality"),
+    "score": ("PodTopologySpread", "InterPodAffinity", "ImageLocality"),
     "placementScore": ("NodeResourcesFit",),
     "podGroupPostFilter": ("DynamicResources", "DefaultPreemption"),
 }  # fmt: skip
-"""The built-in plugins that implement an extension point in kube-scheduler, but have no method for it here."""
+"""The names of the plugins that implement an extension point in kube-scheduler, but have no method for it here."""
 
 
 def implements(plugin: Plugin, method: str) -> bool:
@@ -44,9 +44,11 @@ def implements(plugin: Plugin, method: str) -> bool:
         return True
     if method == "reserve" and callable(getattr(plugin, "unreserve", None)):  # upstream has one interface for both
         return True
-    if is_built_in(plugin):
-        return plugin.name in _ONLY_UPSTREAM.get(method, ())
-    return method in ("filter", "score") and (hasattr(plugin, "track") or isinstance(plugin, ClusterPlugin))
+    if plugin.name in _ONLY_UPSTREAM.get(method, ()):
+        return True
+    # The table has the points of Kubernetes' own ClusterPlugins, such as ImageLocality, which does not filter.
+    is_unlisted = isinstance(plugin, ClusterPlugin) and plugin.name not in _ONLY_UPSTREAM["score"]
+    return method in ("filter", "score") and (hasattr(plugin, "track") or is_unlisted)
 
 
 def expand(

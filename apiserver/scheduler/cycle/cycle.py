@@ -178,17 +178,20 @@ class SchedulingCycle:
         self._nominated_key: Hashable = None
         self._with_nominated: dict[str, tuple[NodeInfo, list[PodInfo], Status | None]] = {}
 
-    def prepare(self, pod: PodInfo) -> Iterator[None]:
-        """Fills the caches for a pod with many rules before `schedule_pod`, yielding so that other tasks can run."""
+    def find_step(self, pod: PodInfo) -> int:
+        """Returns after how many nodes `prepare` must yield, or 0 if the pod has too few rules to need it."""
         rules = _count_rules(pod)
         for name, count_rules in self._profile.points["rules"]:
             rules += call_plugin(name, int, call_plugin(name, count_rules, pod))
         if rules * len(self._cache.nodes) < MANY_COMPARISONS:
-            return
+            return 0
         names = self._required_node_names(pod)
         if names is not None and len(names) <= MAX_NAMED:
-            return
-        step = max(1, COMPARISONS_PER_STEP // rules)
+            return 0
+        return max(1, COMPARISONS_PER_STEP // rules)
+
+    def prepare(self, pod: PodInfo, step: int) -> Iterator[None]:
+        """Fills the caches for a pod with many rules before `schedule_pod`, yielding so that other tasks can run."""
         attempt = Attempt()
         self._find_results(attempt, pod)
         if attempt.signatures == self._last_prepared:
@@ -220,11 +223,11 @@ class SchedulingCycle:
         except PluginFailure as failure:
             return ScheduleResult(None, {}, str(failure), failed=True)
         except sync_callback_errors() as cause:  # such as a result of a plugin that is not hashable
-            if self._profile.is_built_in:
-                report_bug(f"scheduling of pod {pod.name}", cause)
-            else:
+            if self._profile.isolated:
                 report_failed_check(cause)
                 log.exception("pod %s", pod.name)
+            else:
+                report_bug(f"scheduling of pod {pod.name}", cause)
             return ScheduleResult(None, {}, f"{type(cause).__name__}: {cause}", failed=True)
 
     def _schedule_pod(self, pod: PodInfo) -> ScheduleResult:
@@ -266,7 +269,7 @@ class SchedulingCycle:
         by_plugin = attempt.scores
         slots = [index.slots[node_name]]
         others = attempt.feasible & ~index.set_of(node_name)
-        if self._profile.uncached["score"]:
+        if any(name in by_plugin for name, _ in self._profile.uncached["score"]):
             slots += slots_of(others)
         else:
             while others and len(slots) <= runners_up:
@@ -314,14 +317,16 @@ class SchedulingCycle:
 
         for plugin in self._plugins.cached:
             signature = call_plugin(plugin.name, plugin.sign, pod)
-            if not plugin.is_built_in:
-                call_plugin(plugin.name, hash, signature)  # so that the error for a list or a dict names the plugin
             if plugin.reads_cluster:
                 signature = signature, identity
-            elif not plugin.is_built_in:
+            elif plugin.reads_namespace:
                 signature = signature, pod.key.namespace
             attempt.signatures.append(signature)
-            attempt.results[plugin] = plugin.results.get(signature, pod)
+            try:
+                attempt.results[plugin] = plugin.results.get(signature, pod)
+            except TypeError:
+                call_plugin(plugin.name, hash, signature)  # so that the error for a list or a dict names the plugin
+                raise
 
     def _search(self, pod: PodInfo, sample_start: int, ignored: Collection[str] = ()) -> Attempt:
         """Runs PreFilter and Filter, without the `ignored` plugins."""
@@ -472,8 +477,7 @@ class SchedulingCycle:
                 by_plugin[plugin.name] = add_up(by_plugin[plugin.name], by_score)
             elif by_score:
                 by_plugin[plugin.name] = by_score
-        if self._profile.uncached["score"] or self._profile.uncached["pre_score"]:
-            by_plugin |= run_scores(self._profile, attempt.state, pod, self._cache.index, attempt.feasible)
+        by_plugin |= run_scores(self._profile, attempt.state, pod, self._cache.index, attempt.feasible)
         for name, by_score in by_plugin.items():
             weight = self._profile.weights[name]
             if weight != 1:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Any
 
@@ -15,11 +15,10 @@ from apiserver.scheduler.runtime.plugin_results import (
     ClusterPlugin,
     PluginResults,
     ResultCache,
-    Shortcuts,
     SignedResults,
     TrackedResults,
 )
-from apiserver.scheduler.runtime.profile import SchedulingProfile, is_built_in
+from apiserver.scheduler.runtime.profile import SchedulingProfile
 
 
 class CachedPlugin:
@@ -28,16 +27,23 @@ class CachedPlugin:
     Attributes:
         name: The plugin's name.
         sign: The plugin's method.
-        is_built_in: Whether it is a built-in plugin. Any other plugin may read the namespace of the pod without signing it.
+        reads_namespace: Whether it may read the namespace of the pod without signing it, because it has no `reads`.
         reads_cluster: Whether the results for a node depend on other nodes. Such a plugin may also read the namespace of the
             pod, and the labels by which other pods select it.
         results: Its results, by signature.
     """
 
-    def __init__(self, plugin: Any, create: Callable[[PodInfo], PluginResults | None], *, reads_cluster: bool) -> None:
-        self.name: str = plugin.name
-        self.sign = plugin.sign
-        self.is_built_in = is_built_in(plugin)
+    def __init__(
+        self,
+        name: str,
+        methods: Mapping[str, Callable[..., Any]],
+        create: Callable[[PodInfo], PluginResults | None],
+        *,
+        reads_cluster: bool,
+    ) -> None:
+        self.name = name
+        self.sign = methods["sign"]
+        self.reads_namespace = "reads" not in methods
         self.reads_cluster = reads_cluster
         self.results = ResultCache(create)
 
@@ -45,16 +51,12 @@ class CachedPlugin:
 FilterSources = list[tuple[str, CachedPlugin | Callable[..., Status]]]
 
 
-def _create_signed(plugin: Any, cache: Cache, shortcuts: Shortcuts, pod: PodInfo) -> PluginResults | None:
-    return SignedResults(plugin, pod, cache, shortcuts, is_built_in=is_built_in(plugin))
-
-
 def _create_tracked(plugin: Any, cache: Cache, pod: PodInfo) -> PluginResults | None:
     tracker = call_plugin(plugin.name, plugin.track, pod, tuple(cache.topology_keys))
     return TrackedResults(plugin.name, tracker, cache) if tracker else None
 
 
-def _create_built_in(plugin: Any, cache: Cache, pod: PodInfo) -> PluginResults | None:
+def _create_from_indexes(plugin: Any, cache: Cache, pod: PodInfo) -> PluginResults | None:
     results: PluginResults | None = call_plugin(plugin.name, plugin.create_results, pod, cache)
     return results
 
@@ -78,28 +80,21 @@ class PluginTable:
         plugins: dict[str, Any] = {plugin.name: plugin for plugin, _ in profile.plugins}
         resource_pass = ResourcePass(cache, plugins.values())
         for name, _ in profile.points["sign"]:
-            plugin = plugins[name]
+            plugin, methods = plugins[name], profile.methods[name]
             points = [point for point in ("filter", "score") if profile.uses(name, point)]
-            per_node = [point for point in points if callable(getattr(plugin, point, None))]
-            if per_node:
-                create = partial(_create_signed, plugin, cache, resource_pass.shortcuts_for(plugin))
-                self._add(CachedPlugin(plugin, create, reads_cluster=False), per_node)
-            if points and callable(getattr(plugin, "track", None)):
-                self._add(CachedPlugin(plugin, partial(_create_tracked, plugin, cache), reads_cluster=True), points)
-            elif points and isinstance(plugin, ClusterPlugin):  # a subclass's `track` replaces the built-in results
-                self._add(CachedPlugin(plugin, partial(_create_built_in, plugin, cache), reads_cluster=True), points)
+            if per_node := [point for point in points if point in methods]:
+                signed = partial(
+                    SignedResults, name, methods, cache=cache, shortcuts=resource_pass.shortcuts_for(plugin)
+                )
+                self._add(CachedPlugin(name, methods, signed, reads_cluster=False), per_node)
+            if points and ("track" in methods or isinstance(plugin, ClusterPlugin)):
+                create = partial(_create_tracked if "track" in methods else _create_from_indexes, plugin, cache)
+                self._add(CachedPlugin(name, methods, create, reads_cluster=True), points)
 
-        # The first filter that rejects a node provides its reason, so the filters run in the order of the profile. But a
-        # third-party filter without a cache is called in every cycle, so it gets only the nodes that all others accept.
-        third_party = []
-        for name, method in profile.uncached["filter"]:
-            if is_built_in(plugins[name]):
-                self.filters.append((name, method))
-            else:
-                third_party.append((name, method))
+        # The first filter that rejects a node provides its reason, so the filters run in the order of the profile.
+        self.filters += profile.uncached["filter"]
         order = profile.order.get("filter", list(plugins))
         self.filters.sort(key=lambda entry: order.index(entry[0]))
-        self.filters.extend(third_party)
 
         # The late filters run in the order of the `prepare` calls, so that each gets only nodes that its plugin has seen.
         late = [name for name, _ in profile.points["prepare"]]

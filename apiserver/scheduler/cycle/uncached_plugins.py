@@ -69,10 +69,15 @@ def run_scores(
     profile: SchedulingProfile, state: CycleState, pod: PodInfo, index: NodeIndex, feasible: NodeSet
 ) -> dict[str, dict[int, NodeSet]]:
     """Runs PreScore and Score. Returns for each plugin the feasible nodes by their score. Only an extender's has no range."""
+    needs = profile.uncached["needs_score"]
+    skipped = [name for name, method in needs if not call_plugin(name, bool, call_plugin(name, method, state, pod))]
+    if all(name in skipped for point in ("pre_score", "score") for name, _ in profile.uncached[point]):
+        return {}
     slots = slots_of(feasible)
     nodes = index.nodes_at(slots)
-    skipped = []
     for name, method in profile.uncached["pre_score"]:
+        if name in skipped:
+            continue
         status = call_for_status(name, method, state, pod, nodes)
         if status.code is Code.SKIP:
             skipped.append(name)

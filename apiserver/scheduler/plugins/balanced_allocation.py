@@ -18,9 +18,8 @@ from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.node_usage import balance
 from apiserver.scheduler.cache.pod_info import PodInfo
 from apiserver.scheduler.config import decoded
-from apiserver.scheduler.framework import CycleState
+from apiserver.scheduler.framework import CycleState, Reads
 from apiserver.scheduler.plugins.node_resources_fit import ALWAYS_SCORED, SCORED_RESOURCES
-from apiserver.scheduler.runtime.plugin_results import Reads
 
 UNCHANGED_TWICE = 150
 """Twice the score of a pod that leaves the balance unchanged. The change of the balance, from -50 to 50, is added to it."""

@@ -17,12 +17,12 @@ from apiserver.scheduler.framework import (
     SKIP,
     SUCCESS,
     CycleState,
+    Reads,
     Status,
     normalize_to_max,
     unresolvable,
     unschedulable,
 )
-from apiserver.scheduler.runtime.plugin_results import Reads
 
 CORDON: api.Taint = {"key": "node.kubernetes.io/unschedulable", "effect": "NoSchedule"}
 
@@ -38,7 +38,10 @@ class SchedulingGates:
     """Keeps pods with spec.schedulingGates out of the queue."""
 
     name = "SchedulingGates"
-    events = ("Pod/Update",)
+    events = ()
+
+    def sign_for_queue(self, pod: PodInfo) -> Hashable:
+        return bool(pod.gates)
 
     def pre_enqueue(self, pod: PodInfo) -> Status:
         if not pod.gates:
@@ -148,8 +151,8 @@ class NodePorts:
             return unschedulable("node(s) didn't have free ports for the requested pod ports")
         return SUCCESS
 
-    def pod_hint(self, pod: PodInfo, deleted: PodInfo, new: None) -> bool:
-        return have_conflict(pod.host_ports, deleted.host_ports)
+    def pod_hint(self, pod: PodInfo, deleted: PodInfo | None, new: PodInfo | None) -> bool:
+        return deleted is not None and have_conflict(pod.host_ports, deleted.host_ports)
 
 
 class NodeDeclaredFeatures:

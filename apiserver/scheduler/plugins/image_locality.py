@@ -17,7 +17,7 @@ from apiserver.scheduler.cache.cache import Cache
 from apiserver.scheduler.cache.node_index import NodeIndex
 from apiserver.scheduler.cache.node_sets import NodeSet, add_nodes, add_up, union
 from apiserver.scheduler.cache.pod_info import PodInfo
-from apiserver.scheduler.framework import MAX_NODE_SCORE
+from apiserver.scheduler.framework import MAX_NODE_SCORE, Reads
 from apiserver.scheduler.runtime.plugin_results import ClusterPlugin, PluginResults
 
 MIN_BYTES, MAX_BYTES_PER_CONTAINER = 23 * 1024 * 1024, 1000 * 1024 * 1024
@@ -72,6 +72,9 @@ class ImageLocality(ClusterPlugin):
         if type(self) is not ImageLocality:
             return _images(pod)  # a subclass may add `filter`, `score` or `track`, whose results are cached
         return None  # nothing is cached for a pod's images, and they do not change where it fits
+
+    def reads(self, pod: PodInfo) -> Reads:
+        return Reads.NODE
 
     def create_results(self, pod: PodInfo, cache: Cache) -> ImageScores:
         return ImageScores(cache.index)

@@ -24,7 +24,7 @@ from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.node_sets import NodeSet, add_nodes, add_up, union
 from apiserver.scheduler.cache.pod_index import Pods
 from apiserver.scheduler.cache.pod_info import PodInfo
-from apiserver.scheduler.framework import MAX_NODE_SCORE, SUCCESS, Status, unresolvable, unschedulable
+from apiserver.scheduler.framework import MAX_NODE_SCORE, SUCCESS, Reads, Status, unresolvable, unschedulable
 from apiserver.scheduler.handle import Handle
 from apiserver.scheduler.plugins.helpers.pod_counts import DomainSums, PodCounts
 from apiserver.scheduler.runtime.plugin_results import ClusterPlugin
@@ -215,6 +215,9 @@ class InterPodAffinity(ClusterPlugin):
             return False
         terms = [term for term in pod.terms if not term.weight and term.is_anti == is_anti]
         return any(term.matches(other.key.namespace, other.labels, self._namespaces) for term in terms)
+
+    def reads(self, pod: PodInfo) -> Reads:
+        return Reads.PODS
 
     def create_results(self, pod: PodInfo, cache: Cache) -> AffinityCounts | None:
         if not cache.topology_keys:  # no pod has a term

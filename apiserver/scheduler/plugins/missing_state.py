@@ -24,6 +24,8 @@ _NEED_PRE_FILTER = (
     "InterPodAffinity",
     "DynamicResources",
 )
+WORK_WITHOUT_PRE_FILTER = ("NodeAffinity", "NodeVolumeLimits", "VolumeZone", "NodeDeclaredFeatures")
+"""Upstream's filters of these plugins do not need their PreFilter. Ours do, so a profile cannot disable it alone."""
 _NEED_PRE_SCORE = ("TaintToleration", "PodTopologySpread", "InterPodAffinity")
 
 

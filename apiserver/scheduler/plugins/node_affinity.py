@@ -15,9 +15,8 @@ from apiserver.objects.semantics.nodes import affinity_node_names, node_matches,
 from apiserver.scheduler.cache.affinity_terms import PREFERRED, REQUIRED
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo
-from apiserver.scheduler.framework import SUCCESS, CycleState, Status, normalize_to_max, unresolvable
+from apiserver.scheduler.framework import SUCCESS, CycleState, Reads, Status, normalize_to_max, unresolvable
 from apiserver.scheduler.plugins.basic import is_newly_accepted
-from apiserver.scheduler.runtime.plugin_results import Reads
 
 MISMATCH = unresolvable("node(s) didn't match Pod's node affinity/selector")
 

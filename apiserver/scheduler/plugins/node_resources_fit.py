@@ -11,22 +11,27 @@ Upstream: pkg/scheduler/framework/plugins/noderesources.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Hashable
-from itertools import pairwise
+from collections.abc import Hashable
 
 from apiserver.objects.semantics.resources import Resources, is_native, pod_requests
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import NON_ZERO_REQUESTS, PodInfo
 from apiserver.scheduler.config import decoded
 from apiserver.scheduler.dra.device_claims import DeviceClaims
-from apiserver.scheduler.framework import MAX_NODE_SCORE, SUCCESS, CycleState, Status, unresolvable, unschedulable
-from apiserver.scheduler.runtime.plugin_results import Reads
+from apiserver.scheduler.framework import (
+    MAX_NODE_SCORE,
+    SUCCESS,
+    CycleState,
+    Reads,
+    Status,
+    unresolvable,
+    unschedulable,
+)
+from apiserver.scheduler.plugins.helpers.shapes import build_shape_scorer
 
 SCORED_RESOURCES = ("cpu", "memory")
 ALWAYS_SCORED = (*SCORED_RESOURCES, "ephemeral-storage")
 """The resources that count for a score even if the pod does not request them."""
-MAX_SHAPE_SCORE = 10
-"""Upstream's MaxCustomPriorityScore: the scale of the scores in a shape."""
 
 
 def _least_allocated(requested: int, capacity: int) -> int:
@@ -39,23 +44,6 @@ def _most_allocated(requested: int, capacity: int) -> int:
     if requested > capacity:
         return MAX_NODE_SCORE
     return requested * MAX_NODE_SCORE // capacity
-
-
-def _requested_to_capacity_ratio(shape: list[decoded.ShapePoint]) -> Callable[[int, int], int]:
-    points = [
-        (point.get("utilization", 0), point.get("score", 0) * (MAX_NODE_SCORE // MAX_SHAPE_SCORE)) for point in shape
-    ]
-
-    def score(requested: int, capacity: int) -> int:
-        used = min(requested * 100 // capacity, 100)
-        if used <= points[0][0]:
-            return points[0][1]
-        for (low, low_score), (high, high_score) in pairwise(points):
-            if used <= high:
-                return low_score + int((high_score - low_score) * (used - low) / (high - low))
-        return points[-1][1]
-
-    return score
 
 
 def scored_requests(pod: PodInfo) -> Resources:
@@ -96,7 +84,7 @@ class NodeResourcesFit:
         self._devices = devices or DeviceClaims()
         self._has_shape = self.strategy == "RequestedToCapacityRatio"
         if self._has_shape:
-            self._scorer = _requested_to_capacity_ratio(strategy["requestedToCapacityRatio"]["shape"])
+            self._scorer = build_shape_scorer(strategy["requestedToCapacityRatio"]["shape"])
         else:
             self._scorer = _least_allocated if self.strategy == "LeastAllocated" else _most_allocated
 

@@ -31,10 +31,10 @@ from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.node_sets import NodeSet, add_nodes, add_up, split, union
 from apiserver.scheduler.cache.pod_index import Pods
 from apiserver.scheduler.cache.pod_info import PodInfo
-from apiserver.scheduler.framework import MAX_NODE_SCORE, Status, unresolvable, unschedulable
+from apiserver.scheduler.framework import MAX_NODE_SCORE, Reads, Status, unresolvable, unschedulable
 from apiserver.scheduler.handle import Handle
 from apiserver.scheduler.plugins.helpers.pod_counts import DomainSums, PodCounts
-from apiserver.scheduler.runtime.plugin_results import ClusterPlugin, NodeValues, Reads, remember
+from apiserver.scheduler.runtime.plugin_results import ClusterPlugin, NodeValues, remember
 
 HOSTNAME, ZONE = "kubernetes.io/hostname", "topology.kubernetes.io/zone"
 MAX_SELECTORS = 1000
@@ -373,6 +373,9 @@ class PodTopologySpread(ClusterPlugin):
         if not selected:
             return None
         return selected, _node_rules(pod), repr(pod.tolerations)
+
+    def reads(self, pod: PodInfo) -> Reads:
+        return Reads.PODS
 
     def create_results(self, pod: PodInfo, cache: Cache) -> SpreadCounts | None:
         given = pod.spec.get("topologySpreadConstraints")

@@ -3,6 +3,7 @@
     pre_filter  sorts the pod's PVCs into bound and WaitForFirstConsumer ones; any others must be bound first
     filter      the node reaches the bound PVs; each unbound PVC has an available PV, or its StorageClass can provision
                 one within the driver's CSIStorageCapacity
+    score       by how full the chosen PVs, or else the storage of the new ones, would be (StorageCapacityScoring)
     reserve     reserves the available PVs, so that no other pod gets them
     pre_bind    sets the PV's claimRef, or the PVC's selected node for the provisioner; then waits until all PVCs are
                 bound
@@ -18,13 +19,15 @@ Upstream: pkg/scheduler/framework/plugins/volumebinding.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import Collection, Hashable, Mapping
 from typing import NamedTuple
 
 from apiserver.client import Client, Object
 from apiserver.errors import StatusError
+from apiserver.features import is_enabled
 from apiserver.objects import api
-from apiserver.objects.meta import LabelSelector
+from apiserver.objects.meta import LabelSelector, int_value
 from apiserver.objects.semantics.volumes import (
     BOUND_BY_CONTROLLER,
     NO_PROVISIONER,
@@ -33,13 +36,16 @@ from apiserver.objects.semantics.volumes import (
     pvc_name_of,
     requested_size,
     smallest_volume,
+    storage_class_of,
     volume_fits_node,
     waits_for_first_consumer,
 )
 from apiserver.scheduler.cache.node_info import NodeInfo
 from apiserver.scheduler.cache.pod_info import PodInfo, PodKey
+from apiserver.scheduler.config import decoded
 from apiserver.scheduler.framework import SKIP, SUCCESS, CycleState, Status, error, unresolvable
 from apiserver.scheduler.handle import Handle
+from apiserver.scheduler.plugins.helpers.shapes import build_shape_scorer
 from apiserver.scheduler.plugins.helpers.storage import (
     CLAIM_EVENTS,
     Storage,
@@ -52,6 +58,7 @@ PV_NOT_FOUND = "node(s) unavailable due to one or more pvc(s) bound to non-exist
 NODE_AFFINITY_CONFLICT = "node(s) didn't match PersistentVolume's node affinity"
 NO_VOLUME = "node(s) didn't find available persistent volumes to bind"
 NO_CAPACITY = "node(s) did not have enough free storage"
+PREFER_FREE_STORAGE: list[decoded.ShapePoint] = [{"utilization": 0, "score": 10}, {"utilization": 100, "score": 0}]
 
 VolumeChoice = tuple[api.PersistentVolumeClaim, api.PersistentVolume | None]
 """An unbound PVC with its PV, or with None if a PV must be provisioned."""
@@ -78,11 +85,15 @@ class UnboundClaim(NamedTuple):
     can_provision: bool
     # The allowedTopologies of its class.
     zones: list[api.TopologySelectorTerm]
-    # Selects the nodes with capacity for a new volume. None if unknown.
-    with_capacity: list[LabelSelector] | None
+    # Selects the nodes with capacity for a new volume, and has that capacity in bytes. None if unknown.
+    with_capacity: list[tuple[LabelSelector, int]] | None
 
     def has_capacity(self, node: NodeInfo) -> bool:
-        return self.with_capacity is None or any(selector.matches(node.labels) for selector in self.with_capacity)
+        return self.with_capacity is None or self.find_capacity(node) is not None
+
+    def find_capacity(self, node: NodeInfo) -> int | None:
+        """Returns the bytes of the first CSIStorageCapacity of the node that is large enough, or None."""
+        return next((size for selector, size in self.with_capacity or () if selector.matches(node.labels)), None)
 
 
 class PodVolumes(NamedTuple):
@@ -115,7 +126,10 @@ def _allows(topologies: list[api.TopologySelectorTerm], labels: Mapping[str, str
 
 
 class VolumeBinding:
-    """The VolumeBinding plugin. `bind_timeout_seconds` limits the wait until a pod's PVCs are bound."""
+    """The VolumeBinding plugin. `bind_timeout_seconds` limits the wait until a pod's PVCs are bound.
+
+    `shape` maps the utilization of storage to a score. By default, the node with the most free storage is the best.
+    """
 
     name = "VolumeBinding"
     events = (
@@ -127,7 +141,14 @@ class VolumeBinding:
         *CLAIM_EVENTS,
     )
 
-    def __init__(self, client: Client | None = None, bind_timeout_seconds: float = 600.0) -> None:
+    def __init__(
+        self,
+        client: Client | None = None,
+        bind_timeout_seconds: float = 600.0,
+        shape: list[decoded.ShapePoint] | None = None,
+    ) -> None:
+        self._is_scoring = is_enabled("StorageCapacityScoring")
+        self._score_utilization = build_shape_scorer(shape or PREFER_FREE_STORAGE)
         self.binding_limit_s = float(bind_timeout_seconds)
         self._client = client
         self._storage: Storage | None = None
@@ -204,6 +225,30 @@ class VolumeBinding:
             return unresolvable("\n".join(filter(None, problems)))
         needs.chosen[node.name] = chosen
         return SUCCESS
+
+    # ---- scoring ----
+
+    def needs_score(self, state: CycleState, pod: PodInfo) -> bool:
+        return self._is_scoring and self.name in state and bool(state[self.name].unbound)
+
+    def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
+        """Returns the mean over the StorageClasses. New volumes count only on a node where the pod gets no existing PV."""
+        requested: Counter[str] = Counter()
+        capacity: Counter[str] = Counter()
+        chosen = _chosen(state, node.name)
+        for claim, volume in chosen:
+            if volume is not None:
+                requested[storage_class_of(volume)] += requested_size(claim)
+                capacity[storage_class_of(volume)] += int_value(volume["spec"]["capacity"]["storage"])
+        if chosen and not requested:
+            for unbound in _in_order_of_provisioning(state[self.name].unbound):
+                if (size := unbound.find_capacity(node)) is not None:
+                    requested[storage_class_of(unbound.claim)] += requested_size(unbound.claim)
+                    capacity[storage_class_of(unbound.claim)] = size  # the volumes of a class share it
+        if not requested:
+            return 0
+        total = sum(self._score_utilization(requested[name], capacity[name]) for name in requested)
+        return (2 * total + len(requested)) // (2 * len(requested))  # a half is rounded up
 
     # ---- binding ----
 
@@ -321,12 +366,17 @@ def _check_bound(volumes: list[api.PersistentVolume | None], node: NodeInfo) -> 
     return ""
 
 
+def _in_order_of_provisioning(claims: list[UnboundClaim]) -> list[UnboundClaim]:
+    """Upstream checks the PVCs with a selected node first."""
+    return sorted(claims, key=lambda unbound: not unbound.selected)
+
+
 def _choose_volumes(claims: list[UnboundClaim], node: NodeInfo, chosen: list[VolumeChoice]) -> str:
     """Appends each PVC to `chosen`, with its PV or with None for a new one. Returns why that is impossible, or ""."""
     if any(unbound.selected not in ("", node.name) for unbound in claims):
         return NO_VOLUME
-    # The first PVC that cannot be provisioned gives the reason. Upstream checks those with a selected node first.
-    for unbound in sorted(claims, key=lambda unbound: not unbound.selected):
+    # The first PVC that cannot be provisioned gives the reason.
+    for unbound in _in_order_of_provisioning(claims):
         volume = None if unbound.selected else _choose(unbound.volumes, node, [volume for _, volume in chosen])
         if volume is None:
             if not unbound.can_provision or not _allows(unbound.zones, node.labels):

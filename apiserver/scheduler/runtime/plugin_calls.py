@@ -96,7 +96,15 @@ def call_plugin(name: str, method: Callable[..., Any], *args: Any) -> Any:
 def call_for_status(name: str, method: Callable[..., Any], *args: Any) -> Status:
     """Calls a method that returns a status. Raises PluginFailure."""
     status = call_plugin(name, method, *args)
-    if status is not SUCCESS and status is not SKIP and (problem := _find_status_problem(status)):
+    if status is SUCCESS or status is SKIP:
+        result: Status = status
+        return result
+    return check_status(name, method, status)
+
+
+def check_status(name: str, method: Callable[..., Any], status: Any) -> Status:
+    """Returns what a method has returned. Raises PluginFailure if that is no valid Status."""
+    if problem := _find_status_problem(status):
         raise PluginFailure(f"plugin {name}: {name_method(method)} returned {reprlib.repr(status)}, {problem}")
     result: Status = status
     return result

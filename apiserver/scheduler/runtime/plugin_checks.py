@@ -6,10 +6,11 @@ import inspect
 import re
 from collections.abc import Callable, Iterator, Sequence
 from difflib import get_close_matches
+from functools import cache
 from typing import Any, get_args
 
 from apiserver.scheduler.events import NODE_AND_POD_EVENTS
-from apiserver.scheduler.extension_points import OptionalExtension, Plugin
+from apiserver.scheduler.extension_points import OptionalExtension, Plugin, Promise
 from apiserver.scheduler.runtime.plugin_results import ClusterPlugin
 from kvcluster.support.configuration.argument_types import find_mismatch
 from kvcluster.support.predicates import find_parameter_mismatch
@@ -22,10 +23,19 @@ def _declared_methods(protocols: object) -> dict[str, Callable[..., Any]]:
 
 
 EXTENSION_POINTS = _declared_methods(Plugin)
-METHODS = EXTENSION_POINTS | _declared_methods(OptionalExtension)
+PROMISES = _declared_methods(Promise)
+METHODS = EXTENSION_POINTS | _declared_methods(OptionalExtension) | PROMISES
 
-PREREQUISITES = {"normalize_scores": "score", "track": "sign", "queueing_hint": "events"}
-"""The attribute that a plugin must also have for each of these methods to be called."""
+PREREQUISITES = {
+    "normalize_scores": ("score",),
+    "track": ("sign",),
+    "queueing_hint": ("events",),
+    "reads": ("sign",),
+    "filter_nodes": ("filter", "sign"),
+    "score_nodes": ("score", "sign"),
+    "needs_score": ("score",),
+}
+"""The attributes that a plugin must also have for each of these methods to be called."""
 
 UPSTREAM_NAMES = {"less": "sort_key", "queuesort": "sort_key", "normalize": "normalize_scores", "signpod": "sign"}
 """Maps upstream's method names to ours. The keys are in lower case and without underscores."""
@@ -42,9 +52,15 @@ MIN_SIMILARITY = 0.81
 """The similarity cutoff for typos. It is just above the similarity of "store" and "score"."""
 
 
+def find_methods(plugin: object) -> dict[str, Callable[..., Any]]:
+    """Returns the methods that the scheduler calls. An inherited promise does not count: the subclass may have other rules."""
+    methods = {name: method for name in METHODS if callable(method := getattr(plugin, name, None))}
+    return {name: method for name, method in methods.items() if name not in PROMISES or name in vars(type(plugin))}
+
+
 def find_problems(plugin: object) -> Iterator[str]:
     """Yields the reasons why the scheduler would not call a plugin as its author expects, the most specific first."""
-    present = [name for name in METHODS if callable(getattr(plugin, name, None))]
+    present = find_methods(plugin)
     for name in dir(type(plugin)):
         if name.startswith("_") or name in METHODS or not inspect.isroutine(getattr(type(plugin), name, None)):
             continue
@@ -58,11 +74,13 @@ def find_problems(plugin: object) -> Iterator[str]:
     for name in present:
         if inspect.iscoroutinefunction(getattr(plugin, name)) and not inspect.iscoroutinefunction(METHODS[name]):
             yield f"has an async method {name!r}, which must be synchronous; do I/O in 'prepare'"
-        if name in PREREQUISITES and not hasattr(plugin, PREREQUISITES[name]):
-            yield f"has a method {name!r}, which is never called without {PREREQUISITES[name]!r}"
+        for needed in PREREQUISITES.get(name, ()):
+            if not hasattr(plugin, needed):
+                yield f"has a method {name!r}, which is never called without {needed!r}"
     yield from _find_attribute_problems(plugin)
-    if "pre_score" in present and "sign" in present:
-        yield "has a method 'pre_score', which is never called together with 'sign'; remove one of them"
+    for name in ("pre_score", "needs_score"):
+        if name in present and "sign" in present:
+            yield f"has a method {name!r}, which is never called together with 'sign'; remove one of them"
     if EXTENSION_POINTS.keys().isdisjoint(present) and not isinstance(plugin, ClusterPlugin):
         yield f"implements no extension point; expected one of: {', '.join(EXTENSION_POINTS)}"
     for name in present:
@@ -93,7 +111,7 @@ def _find_attribute_problems(plugin: object) -> Iterator[str]:
     """Yields a reason for each attribute that has the wrong type, an unknown value, or a misspelled name."""
     for name in METHODS:
         value = getattr(plugin, name, None)
-        if value is not None and not callable(value) and hasattr(type(plugin), name):
+        if value is not None and not callable(value) and hasattr(type(plugin), name) and name not in PROMISES:
             yield f"has an attribute {name!r}, which must be a method"
     for name, hint in ATTRIBUTES.items():
         if not hasattr(plugin, name):
@@ -125,9 +143,12 @@ def _is_resource_event(event: str) -> bool:
     return bool(match["group"]) or f"{match['version'] or 'v1'} {match['plural']}" in KINDS
 
 
+@cache
 def _find_similar(name: str) -> str | None:
     """Returns the known method that differs from this name only in case, underscores, letter order or a typo."""
-    known = {method.replace("_", ""): method for method in METHODS if method != "start"} | UPSTREAM_NAMES
+    # A promise is left out. Its misspelling costs only speed, and a helper may well be named `read` or `score_node`.
+    known = {method.replace("_", ""): method for method in METHODS if method != "start" and method not in PROMISES}
+    known |= UPSTREAM_NAMES
     letters = name.replace("_", "").lower()
     similar = [known_name for known_name in known if sorted(known_name) == sorted(letters)]
     similar = similar or get_close_matches(letters, known, n=1, cutoff=MIN_SIMILARITY)

@@ -229,7 +229,7 @@ class Simulation:
     def _find_patience_s(self) -> float:
         """Returns for how long after the last binding or eviction a pending pod may still get a node."""
         scheduler, config = self._scheduler, self._config
-        if all(profile.is_built_in for profile in scheduler.profiles.values()):
+        if not any(profile.may_depend_on_time for profile in scheduler.profiles.values()):
             return 2 * config.max_backoff_s if scheduler.queue.counts()["backoff"] else 0.0
         # A plugin may depend on the time. So each pod gets its retry without an event, and each wait in `permit` can end.
         retry_s = config.max_unschedulable_s + 2 * config.max_backoff_s

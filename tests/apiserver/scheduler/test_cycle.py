@@ -198,8 +198,8 @@ def test_nodes_are_compared_with_very_many_rules_in_steps_while_the_cluster_chan
     needed = {"nodeAffinity": {"requiredDuringSchedulingIgnoredDuringExecution": {"nodeSelectorTerms": terms}}}
     pod = PodInfo({"metadata": {"name": "q", "uid": "q"}, "spec": {**pod_info().spec, "affinity": needed}})
     decider = SchedulingCycle(default_profile(), cache, lambda count: 0)
-    assert list(decider.prepare(pod_info())) == [], "an ordinary pod needs no steps"
-    steps = decider.prepare(pod)
+    assert decider.find_step(pod_info()) == 0, "an ordinary pod needs no steps"
+    steps = decider.prepare(pod, decider.find_step(pod))
     for _ in range(15):
         next(steps)
     cache.assume(pod_info("1"), "n0")

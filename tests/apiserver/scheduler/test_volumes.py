@@ -209,3 +209,26 @@ def test_a_volume_used_by_two_pods_counts_once_for_the_limit():
         ).node_name
         == "m"
     )
+
+
+TEN = {"spec": {"resources": {"requests": {"storage": "10Gi"}}}}
+
+
+def scores_of(*objects: Object) -> list[int | None]:
+    record = decide(pod_with_pvcs("p", "data"), *objects).record
+    return [record.scores_of(name).get("VolumeBinding") for name in "nm"]
+
+
+@pytest.mark.usefixtures("default_version")
+def test_a_node_with_more_free_storage_gets_a_higher_score():
+    new = [
+        disk_pvc(**TEN),
+        storage_class(),
+        csi_driver(),
+        capacity("a", capacity="20Gi"),
+        capacity("b", capacity="40Gi"),
+    ]
+    assert scores_of(*new) == [50, 75]
+    existing = disk_pv("v", capacity={"storage": "100Gi"}, nodeAffinity=affinity(ZONE, "a"))
+    assert scores_of(*new, existing) == [90, 75], "an existing PV counts instead of the capacity for a new one"
+    assert scores_of(disk_pvc("v"), disk_pv("v", claimRef={})) == [None, None], "a bound PVC needs no score"

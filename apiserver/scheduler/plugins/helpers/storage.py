@@ -86,15 +86,15 @@ class Storage(NamedTuple):
         volumes = [volume for volume in unbound if volume_matches_claim(volume, claim)]
         return [volume for volume in volumes if is_prebound_to(volume, claim)] or volumes
 
-    def nodes_with_capacity(self, claim: api.PersistentVolumeClaim) -> list[LabelSelector] | None:
-        """Returns selectors of the nodes with capacity for the PVC, or None if the driver reports no capacity."""
+    def nodes_with_capacity(self, claim: api.PersistentVolumeClaim) -> list[tuple[LabelSelector, int]] | None:
+        """Returns selectors of the nodes with capacity for the PVC, each with its bytes; None if the driver reports none."""
         storage_class = self.class_of(claim) or {}
         driver = self.drivers.find(storage_class.get("provisioner", ""))
         size = ((claim["spec"].get("resources") or {}).get("requests") or {}).get("storage")
         if driver is None or not driver["spec"].get("storageCapacity") or size is None:
             return None
         return [
-            label_selector_of(capacity.get("nodeTopology"))
+            (label_selector_of(capacity.get("nodeTopology")), int_value(capacity.get("capacity") or 0))
             for capacity in self.capacities.objects()
             if capacity["storageClassName"] == storage_class["metadata"]["name"]
             and int_value(capacity.get("maximumVolumeSize") or capacity.get("capacity") or -1) >= int_value(size)

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from apiserver import LocalCluster
-from apiserver.scheduler import Code, SchedulerConfig, Status, WeightedPlugin, simulate
+from apiserver.scheduler import Code, SchedulerConfig, Status, WeightedPlugin, simulate, unschedulable, wait
 from tests.apiserver.cli import processes
 from tests.helpers.builders import node, pod
 
@@ -59,7 +59,8 @@ def test_a_placement_says_what_it_does_not_know(monkeypatch):
         kube.apply(pod("static", nodeName="node-0"))
         kube.settle()
         assert str(kube.placement("pod/pending")) == (
-            "pod default/pending has no node: no node fits; NodeAffinity rejected node-0"
+            "pod default/pending has no node: no node fits; "
+            "NodeAffinity rejected node-0: node(s) didn't match Pod's node affinity/selector"
         )
         assert (
             kube.placement("pod/foreign").why
@@ -99,7 +100,7 @@ def test_the_error_of_a_plugin_replaces_the_earlier_decision():
     with LocalCluster(nodes=1, time="manual", scheduler=SchedulerConfig(plugins=[plugin])) as kube:
         kube.apply(pod("web"))
         kube.settle()
-        assert kube.placement("pod/web").why == "no node fits; Inventory rejected node-0"
+        assert kube.placement("pod/web").why == "no node fits; Inventory rejected node-0: sold out"
 
         plugin.status = Status(Code.ERROR, "the database is down")
         kube.add_node("late")
@@ -137,3 +138,47 @@ def test_the_command_asks_the_running_scheduler(tmp_path, flags):
         assert processes.invoke(tmp_path, "why", "--node", "node-1").exit_code == 2
     finally:
         processes.run(tmp_path, "down")
+
+
+def reject(*arguments):
+    return unschedulable("over budget")
+
+
+async def reject_later(*arguments):
+    return unschedulable("over budget")
+
+
+NOT_BOUND = "node-0 was chosen, but the pod is not bound to it:"
+
+
+@pytest.mark.parametrize(
+    ("point", "method", "why"),
+    [
+        ("pre_enqueue", reject, "Budget holds the pod in pre_enqueue: over budget"),
+        ("prepare", reject_later, "Budget rejected the pod: over budget"),
+        ("pre_filter", reject, "no node fits; Budget rejected node-0: over budget"),
+        ("reserve", reject, f"{NOT_BOUND} Budget rejected the pod: over budget; the only node that fits"),
+        (
+            "permit",
+            lambda *arguments: wait(60),
+            f"{NOT_BOUND} it waits for a permit of Budget; the only node that fits",
+        ),
+        ("pre_bind", reject_later, f"{NOT_BOUND} Budget rejected the pod: over budget; the only node that fits"),
+    ],
+)
+def test_a_placement_explains_a_rejection_at_each_extension_point(point, method, why):
+    plugin = type("Budget", (), {"name": "Budget", "events": (), point: method})
+    with LocalCluster(nodes=1, time="manual", scheduler=SchedulerConfig(plugins=[plugin])) as kube:
+        kube.apply(pod("web"))
+        kube.settle()
+        assert kube.placement("pod/web").why == why
+
+
+def test_a_placement_names_the_victims_of_a_preemption():
+    port = {"containers": [{"name": "main", "image": "app:1", "ports": [{"containerPort": 80, "hostPort": 80}]}]}
+    with LocalCluster(nodes=1, time="manual") as kube:
+        kube.apply(pod("low", **port))
+        kube.wait("pod/low", "Running")
+        kube.apply(pod("high", priorityClassName="system-cluster-critical", **port))
+        kube.wait("pod/high", "Running")
+        assert kube.placement("pod/high").why == "the only node that fits; it preempted default/low"

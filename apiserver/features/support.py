@@ -70,7 +70,7 @@ MISSING: Mapping[str, Gap] = {
     "KubeProxyIPVS": Gap("the IPVS mode of kube-proxy"),
     "LogarithmicScaleDown": Gap("a scale-down that treats pods of a similar age as equal"),
     "LoggingBetaOptions": Gap("logs in JSON"),
-    "ManifestBasedAdmissionControlConfig": Gap("webhooks and policies from files"),
+    "ManifestBasedAdmissionControlConfig": Gap("webhooks and policies from files", is_partial=True),
     "MemoryManager": Gap("the memory manager"),
     "MemoryQoS": Gap("the throttling and protection of memory"),
     "MutableCSINodeAllocatableCount": Gap(
@@ -109,7 +109,6 @@ MISSING: Mapping[str, Gap] = {
     "ServiceTrafficDistribution": _HINTS,
     "SizeBasedListCostEstimate": Gap("API priority and fairness"),
     "StatefulSetSemanticRevisionComparison": Gap("ignoring new defaults when revisions are compared"),
-    "StorageCapacityScoring": Gap("the scoring of nodes by free storage capacity"),
     "StructuredAuthenticationConfiguration": Gap("CEL expressions, and reloading", is_partial=True),
     "StructuredAuthenticationConfigurationEgressSelector": Gap("egress selectors of OIDC issuers"),
     "StructuredAuthenticationConfigurationJWKSMetrics": Gap("metrics about the keys of OIDC issuers"),
@@ -142,7 +141,7 @@ INVISIBLE = frozenset((
     "StaleControllerConsistencyHPA", "StaleControllerConsistencyJob", "StaleControllerConsistencyReplicaSet",
     "StaleControllerConsistencyStatefulSet", "StorageNamespaceIndex", "StreamingCollectionEncodingToJSON",
     "StreamingCollectionEncodingToProtobuf", "SystemdWatchdog", "UnlockWhileProcessingFIFO",
-    "WatchCacheInitializationPostStartHook", "WatchListClient",
+    "WatchListClient",
 ))  # fmt: skip
 """The gates that change only the internals of a Kubernetes component, such as its caches."""
 
@@ -246,6 +245,7 @@ IMPLEMENTED: Mapping[str, str] = {
     "SidecarContainers": "nodes/pods/state_machine.py",
     "SizeMemoryBackedVolumes": "nodes/volumes.py",
     "StatefulSetAutoDeletePVC": "controllers/stateful_set/pods.py",
+    "StorageCapacityScoring": "scheduler/plugins/volume_binding.py",
     "StorageVersionHash": "objects/kinds/documents/discovery.py",
     "StorageVersionMigrator": "controllers/catalog.py",
     "StrictCostEnforcementForVAP": "server/admission/matching.py",
@@ -256,6 +256,7 @@ IMPLEMENTED: Mapping[str, str] = {
     "UnauthenticatedHTTP2DOSMitigation": "server/assembly/listener.py",
     "VolumeAttributesClass": "objects/semantics/volumes.py",
     "VolumeLimitScaling": "scheduler/plugins/node_volume_limits.py",
+    "WatchCacheInitializationPostStartHook": "server/http/handlers/health.py",
     "WatchList": "server/http/watches/watching.py",
 }
 """Maps each implemented gate to its evidence: a module of `apiserver` with the feature's code."""

@@ -18,12 +18,14 @@ Upstream: pkg/controller/certificates, and the documentation of signers.
 from __future__ import annotations
 
 import copy
+import math
 from base64 import b64decode, b64encode
 from binascii import Error as Base64Error
 from typing import Any
 
 from apiserver.controllers.controller import ControllerContext, ObjectController, delete_object
 from apiserver.errors import ignoring
+from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.meta import parse_time
 
@@ -42,7 +44,7 @@ All certificates are backdated by 5 minutes. Longer-lived ones also expire 5 min
 upstream's signer.
 """
 DECIDED_RETENTION_S, PENDING_RETENTION_S = 3600.0, 86_400.0
-"""The retention periods of decided (approved, denied or failed) CSRs and of pending CSRs, in seconds.
+"""The retention periods of issued, denied or failed CSRs, and of all others, in seconds.
 
 They are those of upstream's CSR cleaner.
 """
@@ -142,10 +144,12 @@ class CertificateSigner(_RequestController):
 
 
 class CertificateCleaner(_RequestController):
-    """Deletes CSRs an hour after they were decided, or a day after they were created."""
+    """Deletes CSRs an hour after they were issued, denied or failed, and others after a day."""
 
     async def reconcile_object(self, key: str, request: api.CertificateSigningRequest) -> None:
         remaining_s = _expires_s(request) - self._clock.now_s()
+        if remaining_s == math.inf:
+            return
         if remaining_s > 0:
             self.queue.add_after(key, remaining_s, is_routine=True)
         else:
@@ -165,11 +169,11 @@ def _expires_s(request: api.CertificateSigningRequest) -> float:
     decided = [
         parse_time(condition["lastUpdateTime"]) for condition in _conditions(request) if condition.get("lastUpdateTime")
     ]
-    return (
-        max(decided) + DECIDED_RETENTION_S
-        if decided
-        else parse_time(request["metadata"]["creationTimestamp"]) + PENDING_RETENTION_S
-    )
+    if not decided:
+        return parse_time(request["metadata"]["creationTimestamp"]) + PENDING_RETENTION_S
+    if request["status"].get("certificate") or _condition_types(request) & {"Denied", "Failed"}:
+        return max(decided) + DECIDED_RETENTION_S
+    return max(decided) + PENDING_RETENTION_S if is_enabled("UnissuedRequestsDeleted") else math.inf
 
 
 def _with_condition(

@@ -15,6 +15,7 @@ from urllib.parse import quote
 from apiserver.client import Client, Object, ResourceName, ServerUnreachableError
 from apiserver.controllers.autoscaling.replicas import MetricError, Sample
 from apiserver.errors import StatusError
+from apiserver.features import is_enabled
 from apiserver.objects import api
 from apiserver.objects.meta import milli_value, parse_duration, parse_time
 
@@ -23,6 +24,11 @@ CUSTOM = "/apis/custom.metrics.k8s.io"
 EXTERNAL = "/apis/external.metrics.k8s.io/v1beta1"
 _WINDOW_S = 60.0
 """The default window, for metrics that specify none. Upstream: metricServerDefaultMetricWindow."""
+_PLAIN_ERRORS = {
+    "404 page not found": "the server could not find the requested resource",
+    "service unavailable": "the server is currently unable to handle the request",
+}
+"""What client-go reports for the API server's responses if an aggregated API is missing or down. They are no Status."""
 
 
 def build_metric_path(metric_type: str, namespace: str) -> str:
@@ -49,8 +55,9 @@ class MetricsClient:
         """
         try:
             path = build_metric_path("Resource", namespace)
+            request = self._client.raw(path, query={"labelSelector": selector})
             samples = {}
-            for pod in await self._items("resource", self._client.raw(path, query={"labelSelector": selector})):
+            for pod in await self._items("resource", request, "pods.metrics.k8s.io"):
                 name = pod["metadata"]["name"]
                 usages = [measured["usage"] for measured in pod["containers"] if container in ("", measured["name"])]
                 if usages and all(resource in usage for usage in usages):
@@ -97,14 +104,19 @@ class MetricsClient:
         try:
             metric_values = await self._custom(path, metric, "", metric_selector)
         except MetricError as error:
-            where = f"{reference['kind']} {namespace}/{reference['name']}"
-            raise MetricError(f"unable to get metric {metric}: {error} on {where}") from error
+            kind, described = reference["kind"], reference["name"]
+            if is_enabled("ObjectMetricErrorReordered"):
+                raise MetricError(
+                    f"unable to get metric {metric} on {kind} {namespace}/{described}: {error}"
+                ) from error
+            raise MetricError(f"unable to get metric {metric}: {kind} on {namespace} {described}/{error}") from error
         return milli_value(metric_values[0]["value"])
 
     async def get_external_metric(self, namespace: str, metric: str, selector: str) -> int:
         """Returns the sum of the values of an external metric."""
         path = f"{EXTERNAL}/namespaces/{quote(namespace)}/{quote(metric)}"
-        metric_values = await self._items("external", self._client.raw(path, query={"labelSelector": selector}))
+        request = self._client.raw(path, query={"labelSelector": selector})
+        metric_values = await self._items("external", request, f"{metric}.external.metrics.k8s.io")
         return sum(milli_value(metric_value["value"]) for metric_value in metric_values)
 
     async def _custom(self, path: str, metric: str, selector: str, metric_selector: str) -> list[Object]:
@@ -117,12 +129,15 @@ class MetricsClient:
         version = group["preferredVersion"]["version"]
         return await self._items("custom", self._client.raw(f"{CUSTOM}/{version}/{path}/{quote(metric)}", query=query))
 
-    async def _items(self, api_name: str, request: Awaitable[Object]) -> list[Object]:
-        """Returns the items of the response. `api_name` names the API in error messages."""
+    async def _items(self, api_name: str, request: Awaitable[Object], resource: str = "") -> list[Object]:
+        """Returns the items of the response. `api_name` and `resource` are for error messages."""
         try:
             metric_values = (await request).get("items") or []
         except (StatusError, ServerUnreachableError) as error:
-            raise MetricError(f"unable to fetch metrics from {api_name} metrics API: {error}") from error
+            detail = str(error)
+            if resource and isinstance(error, StatusError) and error.message in _PLAIN_ERRORS:
+                detail = f"{_PLAIN_ERRORS[error.message]} (get {resource})"
+            raise MetricError(f"unable to fetch metrics from {api_name} metrics API: {detail}") from error
         if not metric_values:
             raise MetricError(f"no metrics returned from {api_name} metrics API")
         return metric_values

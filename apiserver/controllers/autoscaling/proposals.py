@@ -68,8 +68,20 @@ async def propose(target: ScaleTarget, metric: api.MetricSpec) -> MetricProposal
             return await _propose_object(target, metric["object"])
         return await _propose_external(target, metric["external"])
     except MetricError as error:
-        summary = f"failed to get {_describe(metric)} metric value: {error}"
+        summary = f"failed to get {_describe(metric)} metric value: {_describe_step(metric)}{error}"
         return FailedMetric(f"FailedGet{kind}Metric", str(error), summary)
+
+
+def _describe_step(metric: api.MetricSpec) -> str:
+    """Returns the words that upstream adds to the error for FailedComputeMetricsReplicas, but not for the condition."""
+    if metric["type"] == "External":
+        name = metric["external"]["metric"]["name"]
+        if "averageValue" in metric["external"]["target"]:
+            return f"failed to get {name} external metric: "
+        return f"failed to get external metric {name}: "
+    if metric["type"] == "Object" and not _is_total(metric["object"]["target"]):
+        return f"failed to get {metric['object']['metric']['name']} object metric: "
+    return ""
 
 
 def _describe(metric: api.MetricSpec) -> str:
@@ -149,14 +161,10 @@ async def _propose_object(target: ScaleTarget, source: api.ObjectMetricSource) -
     metric = source["metric"]
     described = source["describedObject"]
     metric_target = source["target"]
-    try:
-        resource = await target.find_resource(described.get("apiVersion", "v1"), described["kind"])
-        usage = await target.metrics_client.get_object_metric(
-            target.namespace, resource, described, metric["name"], _selector_query(metric.get("selector"))
-        )
-    except MetricError as error:
-        prefix = "" if _is_total(metric_target) else f"failed to get {metric['name']} object metric: "
-        raise MetricError(f"{prefix}{error}") from error
+    resource = await target.find_resource(described.get("apiVersion", "v1"), described["kind"])
+    usage = await target.metrics_client.get_object_metric(
+        target.namespace, resource, described, metric["name"], _selector_query(metric.get("selector"))
+    )
     proposal = _propose_value(target, metric_target, usage)
     current = _current_value(proposal, metric_target)
     status: api.MetricStatus = {
@@ -174,8 +182,7 @@ async def _propose_external(target: ScaleTarget, source: api.ExternalMetricSourc
         )
     except MetricError as error:
         where = f"{target.namespace}/{metric['name']}/{format_label_selector(selector)}"
-        message = f"failed to get {metric['name']} external metric: unable to get external metric {where}: {error}"
-        raise MetricError(message) from error
+        raise MetricError(f"unable to get external metric {where}: {error}") from error
     proposal = _propose_value(target, source["target"], usage)
     current = _current_value(proposal, source["target"])
     status: api.MetricStatus = {"type": "External", "external": {"metric": metric, "current": current}}

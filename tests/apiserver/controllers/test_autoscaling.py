@@ -178,7 +178,24 @@ def test_two_hpas_of_the_same_pods_do_not_scale(kube):
         _scale(kube, CPU)
         kube.advance(seconds=15)
     assert _conditions(kube)["ScalingActive"] == ("False", "AmbiguousSelector")
+    message = "pods by selector app=web are controlled by more than one HPA (e.g. [default/other default/web])"
+    assert _events(kube)["AmbiguousSelector"] == _events(kube)["FailedComputeMetricsReplicas"] == message
     assert _replicas(kube) == 2
+
+
+def test_a_missing_api_for_external_metrics_is_reported_in_upstreams_words(kube):
+    _scale(
+        kube, {"type": "External", "external": {"metric": {"name": "queue"}, "target": {"type": "Value", "value": "1"}}}
+    )
+    kube.advance(seconds=15)
+    error = (
+        "unable to get external metric default/queue/nil: unable to fetch metrics from external metrics API: "
+        "the server could not find the requested resource (get queue.external.metrics.k8s.io)"
+    )
+    assert _events(kube)["FailedGetExternalMetric"] == error
+    assert _events(kube)["FailedComputeMetricsReplicas"].endswith(
+        f"value: failed to get external metric queue: {error}"
+    )
 
 
 def test_a_custom_kind_is_scaled_also_in_a_new_version(kube):

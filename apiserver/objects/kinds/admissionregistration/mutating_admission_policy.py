@@ -10,6 +10,10 @@ from typing import Literal
 from apiserver.errors import Cause
 from apiserver.objects import api
 from apiserver.objects.kinds.admissionregistration.matching import is_blank, validate_mutated_operations
+from apiserver.objects.kinds.admissionregistration.static_names import (
+    validate_unreserved_name,
+    warn_about_reserved_name,
+)
 from apiserver.objects.kinds.admissionregistration.validating_admission_policy import (
     default_policy,
     policy_table,
@@ -32,7 +36,7 @@ def _validate(policy: api.MutatingAdmissionPolicy) -> list[Cause]:
 
     spec = policy.get("spec") or {}
     mutations, expressions = spec.get("mutations") or [], PolicyExpressions(spec)
-    causes = [*validate_policy_spec(spec), *expressions.problems]
+    causes = [*validate_unreserved_name(policy), *validate_policy_spec(spec), *expressions.problems]
     causes += validate_mutated_operations(spec.get("matchConstraints"), "spec.matchConstraints")
     if not mutations:
         causes.append(missing("spec.mutations", "mutations must contain at least one item"))
@@ -65,4 +69,5 @@ RESOURCE = declare(
     unconditional_update=False,
     defaults=default_policy,
     validate=_validate,
+    warn=warn_about_reserved_name,
 )

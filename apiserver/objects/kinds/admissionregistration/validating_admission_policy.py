@@ -17,6 +17,10 @@ from apiserver.objects.kinds.admissionregistration.matching import (
     validate_conditions,
     validate_constraints,
 )
+from apiserver.objects.kinds.admissionregistration.static_names import (
+    validate_unreserved_name,
+    warn_about_reserved_name,
+)
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, conditions, label_name, unique
 from apiserver.objects.kinds.strategy import empty_status, replace_only_status
@@ -44,7 +48,7 @@ def _validate(policy: api.ValidatingAdmissionPolicy) -> list[Cause]:
     from apiserver.objects.kinds.admissionregistration.policy_expressions import PolicyExpressions  # noqa: PLC0415 - CEL is slow to load
 
     expressions = PolicyExpressions(spec)
-    causes = [*validate_policy_spec(spec), *expressions.problems]
+    causes = [*validate_unreserved_name(policy), *validate_policy_spec(spec), *expressions.problems]
     if not validations and not annotations:
         why = "validations or auditAnnotations must contain at least one item"
         causes += [missing("spec.validations", why), missing("spec.auditAnnotations", why)]
@@ -184,5 +188,6 @@ RESOURCE = declare(
     prepare_create=empty_status,
     prepare_status_update=replace_only_status,
     validate=_validate,
+    warn=warn_about_reserved_name,
     validate_status=_validate_status,
 )

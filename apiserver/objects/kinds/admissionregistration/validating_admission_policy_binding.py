@@ -8,6 +8,10 @@ from __future__ import annotations
 from apiserver.errors import Causes
 from apiserver.objects import api
 from apiserver.objects.kinds.admissionregistration.matching import default_constraints, validate_constraints
+from apiserver.objects.kinds.admissionregistration.static_names import (
+    validate_unreserved_name,
+    warn_about_reserved_name,
+)
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.fields import choice, optional, required_string, unique
 from apiserver.objects.kinds.selectors import label_selector
@@ -54,6 +58,7 @@ def validate_binding(binding: api.ValidatingAdmissionPolicyBinding | api.Mutatin
 def _validate(binding: api.ValidatingAdmissionPolicyBinding) -> Causes:
     actions, path = (binding.get("spec") or {}).get("validationActions") or [], "spec.validationActions"
     yield from validate_binding(binding)
+    yield from validate_unreserved_name(binding)
     if not actions:
         yield missing(path, "at least one validation action is required")
         return
@@ -88,4 +93,5 @@ RESOURCE = declare(
     unconditional_update=False,
     defaults=default_binding,
     validate=_validate,
+    warn=warn_about_reserved_name,
 )

@@ -16,6 +16,10 @@ from apiserver.objects.kinds.admissionregistration.matching import (
     validate_rule,
     validate_selectors,
 )
+from apiserver.objects.kinds.admissionregistration.static_names import (
+    validate_unreserved_name,
+    warn_about_reserved_name,
+)
 from apiserver.objects.kinds.declare import declare
 from apiserver.objects.kinds.enums import enum
 from apiserver.objects.kinds.fields import check_each, choice, service_port, unique
@@ -51,6 +55,7 @@ def validate_webhooks(configuration: api.ValidatingWebhookConfiguration | api.Mu
         yield from _validate_webhook(webhook, where)
         if name:
             yield from unique(name, f"{where}.name", names)
+    yield from validate_unreserved_name(configuration)
 
 
 def _validate_webhook(webhook: api.ValidatingWebhook, path: str) -> list[Cause]:
@@ -160,10 +165,10 @@ _EXCLUDED = {
 def warn_about_rules(
     configuration: api.ValidatingWebhookConfiguration | api.MutatingWebhookConfiguration, old: object
 ) -> list[str]:
-    """Warns about each rule that names a resource that no webhook gets."""
+    """Warns about each rule that names a resource that no webhook gets, and about a reserved name."""
+    warnings = warn_about_reserved_name(configuration, old)
     if not is_enabled("ExcludeAdmissionWebhookVirtualResources"):
-        return []
-    warnings = []
+        return warnings
     for position, webhook in enumerate(configuration.get("webhooks") or ()):
         for index, rule in enumerate(webhook.get("rules") or ()):
             resources = rule.get("resources") or []

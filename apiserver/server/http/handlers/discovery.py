@@ -46,7 +46,7 @@ from apiserver.objects.protobuf import (
 )
 from apiserver.server.auth import ServiceAccountTokens
 from apiserver.server.http.encoding.media import AGGREGATED, JSON, OBJECT, ResponseFormat, negotiate
-from apiserver.server.http.handlers.health import CHECKS
+from apiserver.server.http.handlers.health import list_checks
 from apiserver.server.http.requests import Request
 from apiserver.server.http.responses import Response, bytes_response, encode_as, json_response
 from apiserver.server.storage import LongWork
@@ -87,7 +87,7 @@ def find_root(request: Request, catalog: Catalog) -> Response | None:
     for group, versions in catalog.groups():
         if group:
             paths += [f"/apis/{group}", *(f"/apis/{group}/{version}" for version in versions)]
-    for endpoint, checks in CHECKS.items():
+    for endpoint, checks in list_checks().items():
         paths += [f"/{endpoint}", *(f"/{endpoint}/{check}" for check in checks)]
     paths += ["/metrics", "/metrics/slis", "/openapi/v2", "/openapi/v3", "/version", OPENID_PATH, KEYS_PATH]
     return json_response({"paths": sorted(paths)})

@@ -14,13 +14,14 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Collection, Sequence
 from typing import NamedTuple
 
+from apiserver.features import is_enabled
 from apiserver.server.http.requests import Request
 from apiserver.server.http.responses import Response, bytes_response, text_response
 
 _POST_START_HOOKS = (
     "start-apiserver-admission-initializer", "generic-apiserver-start-informers", "start-apiextensions-informers",
     "start-apiextensions-controllers", "crd-informer-synced", "start-system-namespaces-controller",
-    "start-cluster-authentication-info-controller", "start-legacy-token-tracking-controller",
+    "start-cluster-authentication-info-controller", "storage-readiness", "start-legacy-token-tracking-controller",
     "start-service-ip-repair-controllers", "rbac/bootstrap-roles", "scheduling/bootstrap-system-priority-classes",
     "bootstrap-controller", "start-kubernetes-service-cidr-controller", "start-kube-aggregator-informers",
     "apiservice-status-local-available-controller", "apiservice-status-remote-available-controller",
@@ -30,15 +31,22 @@ _POST_START_HOOKS = (
 """The post-start hooks of kube-apiserver that have an equivalent in this server."""
 _STARTUP = (*(f"poststarthook/{hook}" for hook in _POST_START_HOOKS), "autoregister-completion")
 _CRDS_SYNCED = "poststarthook/crd-informer-synced"
+_STORAGE_READY = "poststarthook/storage-readiness"
 _INFORMERS_SYNCED = "informer-sync"
 _TASKS = "background-tasks"
 _LIVENESS = ("ping", "log", "etcd", *_STARTUP)
-CHECKS = {
+_CHECKS = {
     "healthz": _LIVENESS,
     "livez": _LIVENESS,
     "readyz": ("ping", "log", "etcd", "etcd-readiness", _INFORMERS_SYNCED, *_STARTUP, "shutdown"),
 }
-"""The checks of each endpoint."""
+
+
+def list_checks() -> dict[str, tuple[str, ...]]:
+    """Returns the checks of each endpoint, in the served version."""
+    if is_enabled("WatchCacheInitializationPostStartHook"):
+        return _CHECKS
+    return {endpoint: tuple(name for name in names if name != _STORAGE_READY) for endpoint, names in _CHECKS.items()}
 
 
 class StoreHealth(NamedTuple):
@@ -74,7 +82,7 @@ class HealthChecks:
     async def serve(self, request: Request) -> Response | None:
         """Runs all checks of an endpoint, or the one that the path names. Returns None for other paths."""
         endpoint, slash, name = request.path[1:].partition("/")
-        if endpoint not in CHECKS or (slash and name not in CHECKS[endpoint]):
+        if endpoint not in _CHECKS or (slash and name not in list_checks()[endpoint]):
             return None
         if not name:
             return await self._run_all(request, endpoint)
@@ -85,7 +93,7 @@ class HealthChecks:
         return _ok()
 
     async def _run_all(self, request: Request, endpoint: str) -> Response:
-        checks: Sequence[str] = CHECKS[endpoint]
+        checks: Sequence[str] = list_checks()[endpoint]
         excluded = set(request.query["exclude"].split("\0")) if "exclude" in request.query else set()
         failed = await self._find_failed([check for check in checks if check not in excluded])
         if request.is_during_startup and _CRDS_SYNCED not in excluded:

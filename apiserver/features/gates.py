@@ -436,7 +436,9 @@ GATES: dict[str, Gate] = {
     "LogarithmicScaleDown": Gate({"1.34": GA_LOCKED, "1.37": NO_GATE_ON}),
     "LoggingAlphaOptions": Gate({"1.34": ALPHA}),
     "LoggingBetaOptions": Gate({"1.34": BETA}),
-    "ManifestBasedAdmissionControlConfig": Gate({"1.36": ALPHA, "1.37": BETA}),
+    "ManifestBasedAdmissionControlConfig": Gate(
+        {"1.36": ALPHA, "1.37": BETA}, rules="names that end with .static.k8s.io are reserved"
+    ),
     "MatchLabelKeysInPodAffinity": Gate({"1.34": GA_LOCKED}),
     "MatchLabelKeysInPodTopologySpreadSelectorMerge": Gate(
         {"1.34": BETA}, requires="MatchLabelKeysInPodTopologySpread"
@@ -513,7 +515,9 @@ GATES: dict[str, Gate] = {
     "StatefulSetAutoDeletePVC": Gate({"1.34": GA_LOCKED, "1.35": NO_GATE_ON}),
     "StatefulSetRecreateStrategy": Gate({"1.37": ALPHA}),
     "StatefulSetSemanticRevisionComparison": Gate({"1.34": BETA}),
-    "StorageCapacityScoring": Gate({"1.34": ALPHA, "1.37": BETA}),
+    "StorageCapacityScoring": Gate(
+        {"1.34": ALPHA, "1.37": BETA}, rules="the scheduler scores nodes by their free storage"
+    ),
     "StorageNamespaceIndex": Gate({"1.34": DEPRECATED_ON}),
     "StorageVersionAPI": Gate({"1.34": ALPHA}, requires="APIServerIdentity"),
     "StorageVersionHash": Gate({"1.34": BETA}),
@@ -542,7 +546,9 @@ GATES: dict[str, Gate] = {
     "UserNamespacesHostNetworkSupport": Gate({"1.35": ALPHA}, requires="UserNamespacesSupport"),
     "UserNamespacesPodSecurityStandards": Gate({"1.34": ALPHA, "1.35": NO_GATE_OFF}),
     "VolumeAttributesClass": Gate({"1.34": GA, "1.36": GA_LOCKED}),
-    "WatchCacheInitializationPostStartHook": Gate({"1.34": BETA_OFF, "1.36": BETA, "1.37": GA_LOCKED}),
+    "WatchCacheInitializationPostStartHook": Gate(
+        {"1.34": BETA_OFF, "1.36": BETA, "1.37": GA_LOCKED}, rules="the health check poststarthook/storage-readiness"
+    ),
     "WatchFromStorageWithoutResourceVersion": Gate({"1.34": DEPRECATED_LOCKED_OFF, "1.36": NO_GATE_OFF}),
     "WatchList": Gate({"1.34": BETA}),
     "WatchListClient": Gate({"1.34": BETA_OFF, "1.35": BETA}),

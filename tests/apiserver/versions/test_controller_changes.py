@@ -78,12 +78,8 @@ def test_an_approved_request_waits_a_day_for_its_signer(cluster):
 
 def test_a_claim_is_unused_once_its_pod_is_being_deleted_and_runs_no_container():
     with LocalCluster(nodes=0, time="manual") as kube:
-        kube.create(
-            [
-                builders.pv("data", storageClassName="", hostPath={"path": "/data"}),
-                builders.pvc("data", storageClassName="", volumeName="data"),
-            ]
-        )
+        kube.create(builders.pv("data", storageClassName="", hostPath={"path": "/data"}))
+        kube.create(builders.pvc("data", storageClassName="", volumeName="data"))
         volumes = [{"name": "data", "persistentVolumeClaim": {"claimName": "data"}}]
         kube.create(builders.pod("user", nodeName="without-kubelet", volumes=volumes))
         kube.wait("pvc/data", "Unused=False")

@@ -375,7 +375,7 @@ class Simulation:
         """Whether all members have applied the same entries, and every watcher has received all events."""
         hosts = [self.hosts[id] for id in self._ids]
         members = [host.member for host in hosts]
-        if any(member is None for member in members) or self.find_leader() is None:
+        if any(member is None or member.hub.is_lagging for member in members) or self.find_leader() is None:
             return False
         applied = [(member.applied_index, member.commit_index) for member in members if member is not None]
         delivered = [host.sequence.last_revision for host in hosts if host.sequence is not None]

@@ -437,7 +437,8 @@ GATES: dict[str, Gate] = {
     "LoggingAlphaOptions": Gate({"1.34": ALPHA}),
     "LoggingBetaOptions": Gate({"1.34": BETA}),
     "ManifestBasedAdmissionControlConfig": Gate(
-        {"1.36": ALPHA, "1.37": BETA}, rules="names that end with .static.k8s.io are reserved"
+        {"1.36": ALPHA, "1.37": BETA},
+        rules="Admission configurations cannot have a name that ends with .static.k8s.io.",
     ),
     "MatchLabelKeysInPodAffinity": Gate({"1.34": GA_LOCKED}),
     "MatchLabelKeysInPodTopologySpreadSelectorMerge": Gate(
@@ -516,7 +517,7 @@ GATES: dict[str, Gate] = {
     "StatefulSetRecreateStrategy": Gate({"1.37": ALPHA}),
     "StatefulSetSemanticRevisionComparison": Gate({"1.34": BETA}),
     "StorageCapacityScoring": Gate(
-        {"1.34": ALPHA, "1.37": BETA}, rules="the scheduler scores nodes by their free storage"
+        {"1.34": ALPHA, "1.37": BETA}, rules="The scheduler scores nodes by their free storage."
     ),
     "StorageNamespaceIndex": Gate({"1.34": DEPRECATED_ON}),
     "StorageVersionAPI": Gate({"1.34": ALPHA}, requires="APIServerIdentity"),
@@ -547,7 +548,8 @@ GATES: dict[str, Gate] = {
     "UserNamespacesPodSecurityStandards": Gate({"1.34": ALPHA, "1.35": NO_GATE_OFF}),
     "VolumeAttributesClass": Gate({"1.34": GA, "1.36": GA_LOCKED}),
     "WatchCacheInitializationPostStartHook": Gate(
-        {"1.34": BETA_OFF, "1.36": BETA, "1.37": GA_LOCKED}, rules="the health check poststarthook/storage-readiness"
+        {"1.34": BETA_OFF, "1.36": BETA, "1.37": GA_LOCKED},
+        rules="The health checks include poststarthook/storage-readiness.",
     ),
     "WatchFromStorageWithoutResourceVersion": Gate({"1.34": DEPRECATED_LOCKED_OFF, "1.36": NO_GATE_OFF}),
     "WatchList": Gate({"1.34": BETA}),

@@ -27,7 +27,6 @@ from apiserver.real_nodes.runtimes.node_network.host_ports import HostPorts
 from apiserver.real_nodes.runtimes.node_network.namespace import (
     LOAD_BALANCER_RANGE,
     NODE_RANGE,
-    POD_SETTINGS,
     NamespacesRejectedError,
     NodeNamespace,
     RunningProcess,
@@ -43,6 +42,12 @@ table ip trial {
 }
 """
 """Rules with the statements that egress needs, except `log`. They are only checked, and never installed."""
+_LOCALHOST_RULES = b"""
+table bridge localhost {
+    chain to_pods { type filter hook postrouting priority 0; ip daddr 127.0.0.0/8 drop; }
+}
+"""
+"""Keeps a pod's localhost private. They are rules of the bridge, because a neighbor's frames need not be routed."""
 
 
 async def open_node() -> NodeNamespace | BareNode:
@@ -63,7 +68,23 @@ async def open_namespace(*, runs_images: bool = False) -> NodeNamespace:
         await forward_egress(node)
     except (OSError, subprocess.CalledProcessError) as error:
         await _record_limitations(node, error)
+    if node.has_nftables:
+        await route_load_balancers(node)
     return node
+
+
+async def route_load_balancers(node: NodeNamespace) -> None:
+    """Lets later pods send to LOAD_BALANCER_RANGE.
+
+    With `route_localnet`, a pod also accepts packets for its own localhost. So it gets that sysctl only if these are dropped.
+    """
+    try:
+        await node.run("nft", "-f", "-", stdin=_LOCALHOST_RULES)
+    except (OSError, subprocess.CalledProcessError) as error:
+        lost = f"Pods cannot reach load balancers, which needs a kernel with CONFIG_NF_TABLES_BRIDGE: {error}"
+        node.limitations = "\n".join(filter(None, (node.limitations, lost)))
+    else:
+        node.pod_settings["net.ipv4.conf.all.route_localnet"] = "1"
 
 
 async def _record_limitations(node: NodeNamespace, egress_error: Exception) -> None:

@@ -21,7 +21,9 @@ from apiserver.real_nodes.runtimes.node_network import (
     StdioFds,
     forward_egress,
     open_http_proxy,
+    route_load_balancers,
 )
+from tests.helpers.waiting import WAIT_S
 
 ENV = {"PATH": "/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 needs_nft = pytest.mark.skipif(shutil.which("nft", path=ENV["PATH"]) is None, reason="nftables is not installed")
@@ -195,6 +197,25 @@ async def test_a_connection_can_start_inside_a_pod(node, processes):
     reader, writer = await node.connect("127.0.0.1", 80, pod="a")
     assert await reader.read() == b"a sees 127.0.0.1"
     writer.close()
+
+
+@needs_nft
+@pytest.mark.parametrize("has_rules", [True, False])
+async def test_the_localhost_of_a_pod_gets_nothing_from_a_neighbor(node, monkeypatch, has_rules):
+    """The neighbor's datagrams stay on its link, so they pass no rule for routed packets."""
+    if not has_rules:
+        monkeypatch.setattr("apiserver.real_nodes.runtimes.node_network._LOCALHOST_RULES", b"unsupported")
+    await route_load_balancers(node)
+    assert ("cannot reach load balancers" in node.limitations) is not has_rules
+    address = await node.add_pod("a", "a")
+    await node.add_pod("b", "b", settings={"net.ipv4.conf.all.route_localnet": "1"})
+    with node.new_socket(socket.SOCK_DGRAM, "a") as server, node.new_socket(socket.SOCK_DGRAM, "b") as neighbor:
+        server.bind(("0.0.0.0", 8080))
+        neighbor.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"eth0")
+        for destination in "127.0.0.1", address:
+            neighbor.sendto(destination.encode(), socket.MSG_DONTROUTE, (destination, 8080))
+        async with asyncio.timeout(WAIT_S):
+            assert await asyncio.get_running_loop().sock_recv(server, 100) == address.encode()
 
 
 @needs_ip

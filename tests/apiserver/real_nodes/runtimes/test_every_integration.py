@@ -324,6 +324,18 @@ async def test_connections_can_come_from_the_node_or_from_inside_a_pod(pods):
         await read_closed_port()
 
 
+@pytest.mark.skipif(not os.path.exists("/proc/net/if_inet6"), reason="the kernel has no IPv6")
+async def test_a_connection_from_inside_a_pod_also_tries_the_ipv6_localhost(pods):
+    await pods.open()
+    listen = "import socket; s = socket.create_server(('::1', 81), family=socket.AF_INET6)"
+    await pods.ready(
+        await pods.start("python3", "-S", "-c", f"{listen}; print('ready', flush=True); s.accept()[0].send(b'hi')")
+    )
+    reader, writer = await pods.runtime.connect(pods.sandbox.id, 81, from_inside=True)
+    assert await reader.read() == b"hi"
+    writer.close()
+
+
 SERVE_BOTH = """
 import socket
 listener, datagrams = socket.create_server(("", 80)), socket.socket(type=socket.SOCK_DGRAM)

@@ -1,5 +1,6 @@
 """Exec, port-forward, the proxy and probes dial what they dial in Kubernetes, lose no result, and never hang."""
 
+import os
 import select
 import socket
 import struct
@@ -55,6 +56,18 @@ def test_a_port_forward_dials_localhost_and_the_proxy_dials_the_address_of_the_p
         assert responds(f"{kube.url}/api/v1/namespaces/default/pods/web:{port}/proxy/") is not is_on_localhost
         with kube.port_forward("web", port) as local:
             assert responds(f"http://127.0.0.1:{local}") is is_on_localhost
+
+
+@pytest.mark.skipif(not os.path.exists("/proc/net/if_inet6"), reason="the kernel has no IPv6")
+def test_a_port_forward_reaches_a_server_that_listens_only_on_the_ipv6_localhost(kube):
+    ipv6 = "import http.server as h, socket; h.HTTPServer.address_family = socket.AF_INET6"
+    listen = (
+        "server = h.HTTPServer(('::1', 8081), h.SimpleHTTPRequestHandler); ready = socket.create_server(('', 8080))"
+    )
+    start(kube, "web", f"{ipv6}; {listen}; server.serve_forever()")
+    kube.wait("pod/web", "Ready", timeout_s=WAIT_S)
+    with kube.port_forward("web", 8081) as local:
+        assert responds(f"http://127.0.0.1:{local}")
 
 
 def test_the_localhost_of_a_probe_is_not_that_of_the_pod(kube):

@@ -233,6 +233,8 @@ class VolumeBinding:
 
     def score(self, state: CycleState, pod: PodInfo, node: NodeInfo) -> int:
         """Returns the mean over the StorageClasses. New volumes count only on a node where the pod gets no existing PV."""
+        if not self._is_scoring:
+            return 0
         requested: Counter[str] = Counter()
         capacity: Counter[str] = Counter()
         chosen = _chosen(state, node.name)

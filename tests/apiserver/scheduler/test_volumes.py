@@ -7,10 +7,12 @@ from typing import Any
 import pytest
 
 from apiserver.client import Object
+from apiserver.features import find_features, using_features
 from apiserver.scheduler import PodInfo
 from apiserver.scheduler.cache.cache import Cache
 from apiserver.scheduler.cycle.cycle import ScheduleResult, SchedulingCycle
 from apiserver.scheduler.plugins import default_plugins
+from apiserver.scheduler.plugins.volume_binding import VolumeBinding
 from apiserver.scheduler.runtime.profile import SchedulingProfile
 from tests.apiserver.scheduler.informers import fill_informers
 from tests.helpers import builders
@@ -232,3 +234,11 @@ def test_a_node_with_more_free_storage_gets_a_higher_score():
     existing = disk_pv("v", capacity={"storage": "100Gi"}, nodeAffinity=affinity(ZONE, "a"))
     assert scores_of(*new, existing) == [90, 75], "an existing PV counts instead of the capacity for a new one"
     assert scores_of(disk_pvc("v"), disk_pv("v", claimRef={})) == [None, None], "a bound PVC needs no score"
+
+
+def test_a_subclass_does_not_score_storage_without_the_gate(monkeypatch):
+    """A subclass does not inherit `needs_score`, so its `score` is called."""
+    monkeypatch.delattr(VolumeBinding, "needs_score")
+    capacities = [capacity("a", capacity="20Gi"), capacity("b", capacity="40Gi")]
+    with using_features(find_features("1.34")):
+        assert not any(scores_of(disk_pvc(**TEN), storage_class(), csi_driver(), *capacities))

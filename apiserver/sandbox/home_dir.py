@@ -59,7 +59,7 @@ def inspect_home(programs: Iterable[str] = (), paths: Iterable[str] = ()) -> Hom
     named = [os.environ.get("HOME", "")]
     with suppress(KeyError):
         named.append(pwd.getpwuid(os.geteuid()).pw_dir)
-    needed = [*_list_needed_dirs(programs), *map(Path, paths)]
+    needed = {*_list_needed_dirs(programs), *map(Path, paths)}
     homes = dict.fromkeys(_resolve(home) for home in named if os.path.isabs(home))
     listings: dict[Path, list[Path]] = {}
     hidden = dict.fromkeys(path for home in homes for path in _find_hidden(home, needed, listings))
@@ -87,14 +87,12 @@ def _list_needed_dirs(programs: Iterable[str]) -> list[Path]:
 def _find_hidden(home: Path, needed: Collection[Path], listings: dict[Path, list[Path]]) -> Iterator[Path]:
     """Yields the paths to hide. `listings` gets the directories of which only some entries are visible, with all entries."""
     # A cluster that starts in the home directory, or above it, must not reveal all of it.
-    kept = {_resolve(path) for path in (*needed, *(home / name for name in TOOL_PATHS)) if os.path.exists(path)}
+    kept = {_resolve(path) for path in (*needed, *(f"{home}/{name}" for name in TOOL_PATHS)) if os.path.exists(path)}
     kept -= {home, *home.parents}
-    leading_to_kept = {parent for path in kept for parent in path.parents}
+    leading_to_kept = _collect_parents(kept)
     # A symlink such as ~/.system may lead to a directory that is much more than a part of the home directory.
-    public = {home, *home.parents}
-    for path in needed:
-        if not path.is_relative_to(home) and not _resolve(path).is_relative_to(home):
-            public.update(_resolve(path).parents)
+    outside = [_resolve(path) for path in needed if not _is_in(path, home)]
+    public = {home, *_collect_parents([home, *(path for path in outside if not _is_in(path, home))])}
 
     entries = [entry for entry in _list_entries(home, listings) if entry.name.startswith(".")]
     visited = set()
@@ -105,7 +103,7 @@ def _find_hidden(home: Path, needed: Collection[Path], listings: dict[Path, list
         visited.add(path)
         if path in leading_to_kept:
             entries += _list_entries(path, listings)
-        elif os.path.exists(path) if path.is_relative_to(home) else _is_own(path):
+        elif os.path.exists(path) if _is_in(path, home) else _is_own(path):
             yield path
     for token in (home / name for name in TOKEN_PATHS):
         if os.path.exists(token):
@@ -118,6 +116,20 @@ def _find_hidden(home: Path, needed: Collection[Path], listings: dict[Path, list
             _list_entries(directory, listings)
         elif directory not in listings and not kept.isdisjoint((directory, *directory.parents)):
             listings[directory / token.relative_to(existing).parts[0]] = []
+
+
+def _is_in(path: Path, directory: Path) -> bool:
+    """Like `Path.is_relative_to`, which is too slow for the start of every container."""
+    return f"{path}/".startswith(str(directory).rstrip("/") + "/")
+
+
+def _collect_parents(paths: Iterable[Path]) -> set[Path]:
+    """Returns the directories above absolute paths."""
+    parents: set[str] = set()
+    for path in map(str, paths):
+        while (path := os.path.dirname(path)) not in parents:  # noqa: PLW2901 - it climbs
+            parents.add(path)
+    return set(map(Path, parents))
 
 
 def _resolve(path: str | Path) -> Path:

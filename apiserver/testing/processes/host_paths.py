@@ -15,7 +15,6 @@ import shutil
 import sys
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from pathlib import PurePosixPath
 
 from apiserver.objects import api
 from apiserver.sandbox.rootfs import HOST_ROOT, Volume
@@ -37,7 +36,8 @@ _SHEBANG = re.compile(rb"#!\s*(\S+)")
 
 def is_beneath(path: str, directories: Iterable[str]) -> bool:
     """Returns whether a path is absolute, and is one of the directories or lies beneath one."""
-    return any(PurePosixPath(os.path.normpath(path)).is_relative_to(directory) for directory in directories)
+    path = os.path.normpath(path) + "/"
+    return any(path.startswith(os.path.normpath(directory).rstrip("/") + "/") for directory in directories)
 
 
 def find_executable(program: Program, search_path: str) -> str | None:

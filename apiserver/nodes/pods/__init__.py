@@ -34,7 +34,6 @@ from apiserver.nodes.pods.container_settings import limits_of, security_of
 from apiserver.nodes.pods.container_tracker import IMAGE, RESOURCES
 from apiserver.nodes.pods.environment import Find, build_environment, expand_sub_path
 from apiserver.nodes.pods.hosts import (
-    MAX_HOSTNAME,
     ClusterDns,
     dns_config,
     find_hostname_problem,
@@ -47,7 +46,6 @@ from apiserver.nodes.pods.hosts import (
 )
 from apiserver.nodes.pods.pod_fields import DownwardApiSource, field_value
 from apiserver.nodes.pods.pod_report import HostInfo, build_status
-from apiserver.nodes.pods.pod_size import pod_level_of
 from apiserver.nodes.pods.probing import PROBE_ERROR, PROBE_FIELDS, PROBE_WARNING, describe_timeout, find_port, hook_of
 from apiserver.nodes.pods.running_containers import MIN_GRACE_S
 from apiserver.nodes.pods.state_machine import CANCELLABLE, PodStateMachine, is_finished_early

@@ -568,7 +568,7 @@ class Pods:
         then stand for its image.
 
         The process gets the container's variables, volumes and user, the pod's network, and the rights of the pod's
-        ServiceAccount. The cluster enforces RBAC from then on. What the process writes outside its volumes is gone with it.
+        ServiceAccount. What the process writes outside its volumes is gone with it.
         Its exit code, its output, its termination message and its ports are those of the container.
 
         One rule starts at most 100 processes, plus its `times`. If a container needs another, or has no command from anywhere,

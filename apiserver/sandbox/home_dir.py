@@ -87,7 +87,8 @@ def _list_needed_dirs(programs: Iterable[str]) -> list[Path]:
 def _find_hidden(home: Path, needed: Collection[Path], listings: dict[Path, list[Path]]) -> Iterator[Path]:
     """Yields the paths to hide. `listings` gets the directories of which only some entries are visible, with all entries."""
     # A cluster that starts in the home directory, or above it, must not reveal all of it.
-    kept = {_resolve(path) for path in (*needed, *(f"{home}/{name}" for name in TOOL_PATHS)) if os.path.exists(path)}
+    wanted = [*map(str, needed), *(f"{home}/{name}" for name in TOOL_PATHS)]
+    kept = {_resolve(path) for path in wanted if os.path.exists(path)}
     kept -= {home, *home.parents}
     leading_to_kept = _collect_parents(kept)
     # A symlink such as ~/.system may lead to a directory that is much more than a part of the home directory.

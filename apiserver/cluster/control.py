@@ -401,6 +401,8 @@ async def serve_control(socket: Path, control: Control) -> AsyncIterator[None]:
     """
     from aiohttp import web  # noqa: PLC0415 - aiohttp is slow to load
 
+    from kvcluster.support.security.http_logs import AiohttpServer  # noqa: PLC0415 - aiohttp is slow to load
+
     async def handle(received: web.BaseRequest) -> web.Response:
         request = Request(received.method, received.path, {}, {}, await received.read(), LOOPBACK_USER)
         try:
@@ -409,7 +411,7 @@ async def serve_control(socket: Path, control: Control) -> AsyncIterator[None]:
             response = error_response(error)
         return web.Response(status=response.status, body=response.whole_body, content_type="application/json")
 
-    server = web.Server(handle, access_log=None)
+    server = AiohttpServer(handle)
     listener = await asyncio.get_running_loop().create_unix_server(
         partial(PeerCredFilter, server), socket, backlog=BACKLOG
     )

@@ -75,11 +75,10 @@ class DashboardServer:
         aiohttp is imported lazily, because importing it takes longer than starting a cluster.
         """
         if self._web is None:
-            from aiohttp import web  # noqa: PLC0415 - aiohttp is slow to load
-
             from apiserver.dashboard.handlers import DashboardHandler  # noqa: PLC0415 - aiohttp is slow to load
+            from kvcluster.support.security.http_logs import AiohttpServer  # noqa: PLC0415 - aiohttp is slow to load
 
             handler = DashboardHandler(self._client, self._namespace, self._address)
-            self._web = web.Server(handler.handle, access_log=None, handler_cancellation=True)
+            self._web = AiohttpServer(handler.handle, handler_cancellation=True)
         protocol: asyncio.BaseProtocol = self._web()
         return protocol

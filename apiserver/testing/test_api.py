@@ -55,6 +55,7 @@ from kvcluster.harness.faults.rules import FaultRule
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.configuration.arguments import list_arguments
 from kvcluster.support.errors import IncompleteRecordError, SimulationError, UnusedFaultError
+from kvcluster.support.security.http_logs import AiohttpServer
 from kvcluster.support.sockets.listening import BACKLOG, listen_tcp
 
 SHUTDOWN_S = 0.2
@@ -285,7 +286,7 @@ async def serve_test_api(cluster: LocalBackend) -> AsyncIterator[str]:
     await cluster.snapshots.set_baseline()
     _ = cluster.fault_injector  # without a virtual clock, the request log would begin only with its first query
     methods = ApiHandler(cluster)
-    server = web.Server(methods.handle, access_log=None, handler_cancellation=True)
+    server = AiohttpServer(methods.handle, handler_cancellation=True)
     listener = await asyncio.get_running_loop().create_server(server, sock=listen_tcp(HOST, 0), backlog=BACKLOG)
     try:
         yield methods.address.url(listener.sockets[0].getsockname()[1])

@@ -100,6 +100,7 @@ def start_daemon(name: str, log: str, spawn: Callable[[int], Child]) -> tuple[Ch
             file.write(json.dumps(holder).encode())
         except BaseException:
             child.kill()  # no command could stop it
+            child.join()  # until then it holds the lock, and a second attempt would fail
             raise
     return child, holder
 

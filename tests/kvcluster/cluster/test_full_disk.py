@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import errno
+import json
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from kvcluster import ProcessCluster, connect
 from kvcluster.cluster.processes import state
 from kvcluster.cluster.processes.reserve import PIECE_BYTES, RESERVE_BYTES, fill_reserve, retry_with_reserve
+from kvcluster.support.process import daemon
 
 
 async def test_a_crashed_cluster_starts_with_a_piece_of_its_reserve(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
@@ -31,6 +34,23 @@ async def test_a_crashed_cluster_starts_with_a_piece_of_its_reserve(tmp_path: Pa
             assert (await client.get(b"a")).kv.value == b"1"
             assert reserve.stat().st_size == RESERVE_BYTES - PIECE_BYTES
     assert not reserve.exists()
+
+
+async def test_a_member_starts_again_if_its_lock_file_needs_the_reserve(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+):
+    reserve = tmp_path / "state" / "cluster.reserve"
+
+    def dump_on_full_disk(holder: daemon.Holder) -> str:
+        if reserve.stat().st_size == RESERVE_BYTES:
+            raise OSError(errno.ENOSPC, "No space left on device")
+        return json.dumps(holder)
+
+    monkeypatch.setattr(daemon, "json", SimpleNamespace(dumps=dump_on_full_disk, loads=json.loads))
+    cluster = ProcessCluster(members=1, base_port=0, state_dir=tmp_path / "state", data_dir=tmp_path / "data")
+    async with cluster, connect(cluster.client_urls) as client:
+        await client.put(b"a", b"1")
+        assert reserve.stat().st_size == RESERVE_BYTES - PIECE_BYTES
 
 
 @pytest.mark.parametrize(("code", "left_bytes"), [(errno.ENOSPC, 0), (errno.EACCES, RESERVE_BYTES)])

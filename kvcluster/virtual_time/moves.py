@@ -56,6 +56,11 @@ class Hold(NamedTuple):
     allows_steps: bool = False
     is_waiting: bool = False
 
+    @property
+    def is_for_component(self) -> bool:
+        """Whether a component of the cluster waits for it, unlike for a process or for the call of an outside client."""
+        return not self.allows_steps and self.client_until_real_s == inf
+
     def find_end_real_s(self) -> float:
         """Returns until when the call holds the clock."""
         if self.is_slow or self.is_poll:
@@ -268,6 +273,9 @@ def classify_rest(situation: Situation, move: Move) -> Rest:
     if isinstance(move, Wait):
         # A `settle` gives the clients their time to react. The calls of other threads do not wait along with it.
         if situation.is_settling and move.cause is Cause.REACTIONS:
+            return Rest.FULL
+        # A clock that passes by itself promises no repeatable state, but only that the cluster's own components have reacted.
+        if situation.mode != "manual" and not any(hold.is_for_component for hold in list_holders(situation)):
             return Rest.FULL
         return Rest.PARTIAL
     if isinstance(move, Skip) or move in (Stay.RUN_DUE, Stay.END_LAG):

@@ -38,7 +38,8 @@ class ClusterCalls:
         self._clock = time.virtual_clock
         self._planes = planes
         self._is_restless = False
-        self._last_pod_spec = ""
+        self._batch_spec = ""
+        self._batch_names: set[str] = set()
         self._reads: set[str] = set()  # since the last call that was no read
 
     async def before_call(self, call: Call) -> None:
@@ -47,12 +48,9 @@ class ClusterCalls:
             await clock.wait_at_rest(call.is_creator_blocked)
             return
         self._forget_clients()
-        # Equal pods are scheduled in the order of their creation, and `create` shows no reaction to them. So the components
-        # may handle a loop of such calls in batches, which saves a tenth of its time.
-        last_pod_spec, self._last_pod_spec = self._last_pod_spec, _describe_new_pod(call)
-        if last_pod_spec and last_pod_spec == self._last_pod_spec:
+        if self._continues_batch(call):
             return
-        await self.wait_at_rest()
+        await self.wait_at_rest(waits_for_users=call.is_creator_blocked)
         await self._follow_late_rules()
         if clock is not None and clock.skips_on_demand and self._is_repeated_read(call):
             # The skip precedes the read. After the last read of a loop, nobody waits any more.
@@ -62,14 +60,30 @@ class ClusterCalls:
     def after_call(self) -> None:
         self._forget_clients()
 
+    def _continues_batch(self, call: Call) -> bool:
+        """Returns whether a call creates one more equal pod. A loop of such calls saves a tenth of its time if it does not rest.
+
+        Equal pods are scheduled in the order of their creation. `create` shows a reaction to an earlier one only if that
+        frees its name or a quota.
+        """
+        name, spec = _describe_new_pod(call)
+        plane = self._planes.latest
+        is_equal = bool(spec) and spec == self._batch_spec and name not in self._batch_names
+        continues = is_equal and plane is not None and not plane.server.registry.peek_all("resourcequotas")
+        if not continues:
+            self._batch_spec, self._batch_names = spec, set()
+        if name:
+            self._batch_names.add(name)
+        return continues
+
     def _forget_clients(self) -> None:
         if self._clock is not None:
             self._clock.loop.clock_records.parking.has_client_asked = False
 
-    async def wait_at_rest(self) -> None:
+    async def wait_at_rest(self, *, waits_for_users: bool = False) -> None:
         """Lets the components react, without waiting for a timer. Beside a cluster that never rests, it waits only once."""
         if self._clock is not None:
-            await self._clock.wait_at_rest()
+            await self._clock.wait_at_rest(waits_for_users)
             return
         plane = self._planes.latest
         if plane is None:
@@ -113,9 +127,9 @@ class ClusterCalls:
         return False
 
 
-def _describe_new_pod(call: Call) -> str:
-    """Returns the spec of the one pod that a call creates, as a string; "" for any other call."""
-    manifest = call.arguments[-1] if call.arguments else None
-    if getattr(call.function, "__name__", "") != "create" or not isinstance(manifest, dict):
-        return ""
-    return repr(manifest.get("spec")) if manifest.get("kind") == "Pod" else ""
+def _describe_new_pod(call: Call) -> tuple[str, str]:
+    """Returns the name and the spec of the one pod that a call creates, as strings; empty ones for any other call."""
+    match getattr(call.function, "__name__", ""), call.arguments:
+        case "create", (*_, {"kind": "Pod", "metadata": {**metadata}, "spec": spec}):
+            return str(metadata.get("name") or ""), repr(spec)
+    return "", ""

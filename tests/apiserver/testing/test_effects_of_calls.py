@@ -9,6 +9,7 @@ import pytest
 from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.controllers import ObjectController
 from tests.helpers.waiting import WAIT_S
+from tests.virtual_time.user_code import serving_webhook
 
 TEMPLATE = {
     "metadata": {"labels": {"app": "web"}},
@@ -101,6 +102,16 @@ def test_no_wait_passes_on_the_status_from_before_an_action(action, wait, clock)
             WAITS[wait](kube)
 
 
+@pytest.mark.parametrize("clock", CLOCKS)
+def test_that_holds_while_a_controller_waits_for_a_webhook(clock, monkeypatch):
+    monkeypatch.setattr("kvcluster.virtual_time.virtual_clock.MAX_REST_WAIT_S", WAIT_S)
+    with LocalCluster(time=clock, apply=[WEB]) as kube, serving_webhook(kube, latency_s=0.05):
+        WAITS["condition"](kube)
+        ACTIONS["delete without waiting"](kube)
+        with pytest.raises(TimeoutError):
+            WAITS["condition"](kube)
+
+
 @pytest.mark.parametrize("action", ["crash_loop", "not_ready", "patch", "apply", "taint", "scale"])
 async def test_that_holds_in_the_event_loop_of_the_caller(action):
     async with AsyncLocalCluster(apply=[WEB]) as kube:
@@ -125,6 +136,22 @@ def test_a_call_after_a_loop_of_equal_pods_sees_them_all_scheduled():
                 {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": f"p{number}"}, "spec": TEMPLATE["spec"]}
             )
         assert [pod["spec"].get("nodeName") for pod in kube.list("pods")] == ["node-0"] * 5
+
+
+@pytest.mark.parametrize("has_quota", [False, True])
+def test_an_equal_pod_gets_the_name_or_the_quota_that_a_controller_has_freed(has_quota):
+    reaper = {
+        **WEB,
+        "kind": "ReplicaSet",
+        "spec": {"replicas": 0, "selector": WEB["spec"]["selector"], "template": TEMPLATE},
+    }
+    quota = {"apiVersion": "v1", "kind": "ResourceQuota", "metadata": {"name": "one"}, "spec": {"hard": {"pods": "1"}}}
+    with LocalCluster(time="auto", apply=[reaper, quota] if has_quota else [reaper]) as kube:
+        kube.node("node-0").cordon()  # a pod without a node is deleted at once
+        for number in range(10):
+            metadata = {**TEMPLATE["metadata"], "name": f"p{number}" if has_quota else "p"}
+            kube.create({**TEMPLATE, "apiVersion": "v1", "kind": "Pod", "metadata": metadata})
+        assert kube.list("pods") == []
 
 
 class Restless(ObjectController):

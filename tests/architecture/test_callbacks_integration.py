@@ -115,8 +115,10 @@ async def test_each_public_callback_is_checked(kube: apiserver.AsyncLocalCluster
 @pytest.mark.parametrize("method", METHODS)
 def test_each_method_of_a_scheduler_plugin_is_checked(method: str):
     members = {"name": "Mine", "score": lambda self, state, pod, node: 0, method: staticmethod(wrong)}
-    if method == "track":
+    if method in ("track", "reads", "filter_nodes", "score_nodes"):
         members["sign"] = lambda self, pod: 0
+    if method == "filter_nodes":
+        members["filter"] = lambda self, state, pod, node: scheduler.SUCCESS
     if method == "queueing_hint":
         members["events"] = ["configmaps/Add"]
     profile = scheduler.ProfileConfig(disabled=("DefaultBinder",) if method == "bind" else ())

@@ -58,7 +58,7 @@ from kvcluster.bench.measurements import (
     find_tightest_quota,
 )
 from kvcluster.bench.metrics import METRICS, FailCondition, format_number, is_latency, metrics_of
-from kvcluster.bench.model import DataSet, Incident, Model, Part, Readers, Watched, Watchers, Writers
+from kvcluster.bench.model import DataSet, Incident, Model, Part, Readers, Span, Watched, Watchers, Writers
 from kvcluster.bench.model_file import read_model_file
 from kvcluster.bench.offered_load import MIN_SENT_SHARE
 from kvcluster.bench.outage_rule import Outage
@@ -84,6 +84,7 @@ __all__ = [
     "Incident",
     "Model",
     "Part",
+    "Span",
     "Readers",
     "Watchers",
     "Writers",

@@ -14,6 +14,7 @@ from apiserver.objects import api
 from apiserver.objects.kinds.fields import as_prefix, check_each
 from apiserver.objects.meta import (
     MAX_ANNOTATIONS_BYTES,
+    AnyObject,
     Object,
     check_dns1123_label,
     check_label_value,
@@ -33,7 +34,7 @@ CheckName = Callable[[str], list[str]]
 _STANDARD_FINALIZERS = ("kubernetes", "orphan", "foregroundDeletion")
 
 
-def is_new(obj: api.PartialObjectMetadata | Object) -> bool:
+def is_new(obj: AnyObject) -> bool:
     """Returns whether the object is being created, for rules that do not apply to updates."""
     return "resourceVersion" not in obj["metadata"]
 

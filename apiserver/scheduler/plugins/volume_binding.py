@@ -19,6 +19,7 @@ Upstream: pkg/scheduler/framework/plugins/volumebinding.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import Counter
 from collections.abc import Collection, Hashable, Mapping
 from typing import NamedTuple
@@ -240,12 +241,12 @@ class VolumeBinding:
         chosen = _chosen(state, node.name)
         for claim, volume in chosen:
             if volume is not None:
-                requested[storage_class_of(volume)] += requested_size(claim)
+                requested[storage_class_of(volume)] += math.ceil(requested_size(claim))
                 capacity[storage_class_of(volume)] += int_value(volume["spec"]["capacity"]["storage"])
         if chosen and not requested:
             for unbound in _in_order_of_provisioning(state[self.name].unbound):
                 if (size := unbound.find_capacity(node)) is not None:
-                    requested[storage_class_of(unbound.claim)] += requested_size(unbound.claim)
+                    requested[storage_class_of(unbound.claim)] += math.ceil(requested_size(unbound.claim))
                     capacity[storage_class_of(unbound.claim)] = size  # the volumes of a class share it
         if not requested:
             return 0

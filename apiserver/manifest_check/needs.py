@@ -76,7 +76,7 @@ class Needs:
         if not groups:
             return
 
-        owners: dict[str, Object] = {}
+        owners: dict[str, Any] = {}
         for resource in (api.REPLICA_SETS, api.JOBS):
             owners |= {obj["metadata"]["uid"]: obj for obj in (await self._client.list_all(resource))[0]}
         for owner, group in groups.items():

@@ -9,6 +9,7 @@ from urllib.request import Request, urlopen
 import pytest
 
 from apiserver import LocalCluster
+from apiserver.errors import StatusError
 
 ACCOUNT = "system:serviceaccount:default:default"
 READER = """
@@ -83,3 +84,11 @@ def test_the_default_bindings_are_stored_only_when_a_request_depends_on_them():
             assert "system:discovery" in [binding["metadata"]["name"] for binding in json.load(response)["items"]]
         kube.reset()
         assert kube.get("clusterrolebinding/cluster-admin") is not None
+
+
+def test_the_name_of_a_default_binding_is_taken_before_it_is_stored():
+    binding = READER.replace("RoleBinding", "ClusterRoleBinding").replace("reader", "cluster-admin")
+    with LocalCluster() as kube:
+        with pytest.raises(StatusError, match="already exists"):
+            kube.create(binding.replace("name: default", "name: default, namespace: default"))
+        assert send(kube.url + PODS, {"Impersonate-User": ACCOUNT}) == 403

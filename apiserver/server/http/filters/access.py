@@ -61,8 +61,8 @@ async def authenticate_and_authorize(request: Request, auth: AuthChain) -> Statu
     if IMPERSONATION in " ".join(request.headers):
         access = authorization_request(request)
         request.user, request.impersonation_constraint = await impersonate(access, request.headers, decide)
-    if auth.store_roles is not None and _may_concern_default_roles(request):
-        await auth.store_roles()
+    if auth.store_roles is not None:
+        await store_default_roles(request, request.info.name)
     if auth.authorizer is ALWAYS_ALLOW or is_superuser(request.user):
         if request.is_audited:
             _annotate(request, Decision(allowed=True))
@@ -78,15 +78,16 @@ async def authenticate_and_authorize(request: Request, auth: AuthChain) -> Statu
     return AuthorizerError(request.url, decision.error) if decision.error else rejection(access, decision.reason)
 
 
-def _may_concern_default_roles(request: Request) -> bool:
-    """Returns whether a request would tell that the default Roles and bindings are missing.
+async def store_default_roles(request: Request, name: str) -> None:
+    """Stores the default Roles and bindings if a request would tell that they are missing. A create has `name` in its body.
 
     The lists of the cluster's own components and diagnoses do not count, because they would make every test pay.
     """
-    info = request.info
-    if request.is_from_component or not may_select_default_roles(info.resource, info.namespace, info.name):
-        return False
-    return bool(info.name) or (info.verb != "create" and request.transport is not None)
+    info, store = request.info, request.auth.store_roles
+    if store is None or request.is_from_component or not may_select_default_roles(info.resource, info.namespace, name):
+        return
+    if name or (info.verb != "create" and request.transport is not None):
+        await store()
 
 
 def _annotate(request: Request, decision: Decision) -> None:

@@ -17,7 +17,7 @@ from apiserver.objects.kinds.resource import Resource
 from apiserver.objects.meta import Object, deep_copy, go_quote, offload
 from apiserver.objects.meta import invalid as invalid_value
 from apiserver.server.http.encoding.media import YAML
-from apiserver.server.http.filters.access import find_denial
+from apiserver.server.http.filters.access import find_denial, store_default_roles
 from apiserver.server.http.handlers.bodies import (
     WriteParameters,
     patch_options,
@@ -165,6 +165,7 @@ async def create(registry: Registry, request: Request, target: RequestTarget) ->
     responder = Responder(registry, request, resource)
     options = write_options(request, "CreateOptions")
     obj = await read_object(request, resource, options.field_validation)
+    await store_default_roles(request, obj["metadata"].get("name") or "")
     stored = await registry.create(resource, target.namespace, obj, options.write)
     request.served = Page([stored], stored.revision)
     return responder.object(stored, 201)

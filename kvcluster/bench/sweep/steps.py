@@ -210,7 +210,8 @@ def _find_inconclusive_reason(
         if (sent := _count_completed(result)) < math.floor(MIN_SENT_SHARE * planned):
             return f"the generator sent only {sent / planned:.0%} of the requests"
         if not result.operations:
-            return "no watched key was written: lower --watched-keys"
+            advice = "let the watchers watch keys that a writer writes" if result.plan.model else "lower --watched-keys"
+            return f"no watched key was written: {advice}"
         unproven = [claim for claim in result.claims if claim.outcome is not Outcome.PASSED]
         if unproven:
             return explain_claim(unproven[0])

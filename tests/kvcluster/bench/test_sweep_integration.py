@@ -19,6 +19,7 @@ from kvcluster.bench import (
     run_sweep,
 )
 from kvcluster.bench.engine.phases import NOT_SENT
+from kvcluster.bench.model_file import read_model_file
 from kvcluster.bench.report import SweepReport, build_sweep_csv, build_sweep_html, build_sweep_text, draw_knee_svg
 from tests.kvcluster.bench.sweep_results import make_result
 
@@ -114,6 +115,13 @@ async def test_each_step_runs_the_load_that_it_reports(plan: Plan, vary: str, lo
 async def test_a_step_that_is_not_sustained_says_why(changes: dict[str, Any], verdict: str, reason: str):
     curve = await sweep_model(lambda plan: make_result(plan, **changes), max_steps=1)
     assert (curve.steps[0].verdict, curve.steps[0].reasons[0], curve.knee) == (verdict, reason, None)
+
+
+async def test_a_file_whose_watchers_get_no_event_is_not_told_to_change_a_flag(tmp_path):
+    file = tmp_path / "load.yaml"
+    file.write_text("{parts: {a: {}, b: {}}, writers: [{part: a, rate: 100}], watchers: [{part: b}]}")
+    curve = await sweep_model(lambda plan: make_result(plan, operations=0), Plan(**read_model_file(file)), max_steps=1)
+    assert curve.steps[0].reasons[0] == "no watched key was written: let the watchers watch keys that a writer writes"
 
 
 async def test_a_saturated_generator_gives_only_a_lower_bound():

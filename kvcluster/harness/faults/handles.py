@@ -86,7 +86,8 @@ class AsyncRuleHandle:
         if thread is None or thread.is_current:
             self._find_rule().__exit__(error_type)
         elif thread.is_running:
-            thread.submit(lambda: self._find_rule().stop())
+            # `submit` would first let the cluster come to rest, and the rule could hit a request that follows the block.
+            thread.start().call_soon_threadsafe(lambda: self._find_rule().stop())
 
 
 class RuleHandle:

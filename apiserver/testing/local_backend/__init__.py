@@ -12,6 +12,7 @@ commands           PlaneCommands: the kubectl-like commands for each control pla
 operators          Operators: the operators that run against the cluster
 log_followers      lets `write_log` wait until its lines have left the API server
 pod_selection      rejects a selector of `kube.pods` that names an object
+pod_storage        PodStorage: the files in the volumes of pods, of which a snapshot has a copy
 reports            Reports: what the cluster has recorded for warnings and failure reports
 failure_report     reads the cluster for the report of a failed test
 snapshots          ClusterSnapshots: snapshots, the baseline, and the restore

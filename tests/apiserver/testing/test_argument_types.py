@@ -13,7 +13,7 @@ from apiserver import AccessConfig, ApiServerConfig, AsyncLocalCluster, LocalClu
 from apiserver.features import find_features, using_features
 from apiserver.scheduler import PluginError, ProfileConfig, SchedulerConfig, check_config
 from apiserver.scheduler.profile_builder import build_profiles
-from apiserver.scheduler.runtime.plugin_checks import ATTRIBUTES, METHODS
+from apiserver.scheduler.runtime.plugin_checks import ATTRIBUTES, METHODS, PROMISES
 from kvcluster import AsyncCluster, Cluster, ProcessCluster, PutOp, RemoteClient, Session, TlsFiles, connect
 from kvcluster.support.configuration.argument_types import check_types, checked
 from kvcluster.support.configuration.arguments import list_arguments
@@ -131,7 +131,7 @@ def check_plugin(**attributes: Any) -> None:
 
 
 def test_no_attribute_of_a_plugin_accepts_a_string_or_a_misspelled_name():
-    for name in (*ATTRIBUTES, *METHODS):
+    for name in (*ATTRIBUTES, *METHODS.keys() - PROMISES):  # a plugin may keep data under a name such as `reads`
         with pytest.raises(PluginError, match=f"Mine has .*{name}"):
             check_plugin(**{name: "Node/Add"})
     for name in ATTRIBUTES:

@@ -97,6 +97,6 @@ def test_a_handle_has_all_methods_for_tests(handle: type, inner: type) -> None:
     methods = {name for name, _ in inspect.getmembers(inner, inspect.isfunction) if name[0] != "_"}
     internal = {
         "apply", "check_selection", "confirm", "covers", "discount", "explain", "find_number", "hit", "start_with", "stop",
-        "wait_for_hit", "wait_late_effects", "waive", "list_without_gap", "summarize",
+        "wait_for_hit", "wait_late_effects", "waive", "list_without_gap", "summarize", "includes", "select",
     }  # fmt: skip
     assert methods - internal <= {*dir(handle)}

@@ -60,13 +60,13 @@ def approve(cluster, timestamp: str, message: str = "") -> str:
     return status["conditions"][0]["lastUpdateTime"]
 
 
-def test_an_approved_request_stays_for_an_hour_even_across_a_restore(cluster):
+def test_an_approved_request_without_a_certificate_stays_for_a_day_even_across_a_restore(cluster):
     cluster.advance(hours=20)
     create_request(cluster)
     approve(cluster, real_time())
     cluster.advance(minutes=40)
     cluster.restore(cluster.snapshot())
-    cluster.advance(minutes=19)
+    cluster.advance(hours=23, minutes=19)
     assert cluster.get("csr/agent")
     cluster.advance(minutes=2)
     assert cluster.get("csr/agent") is None

@@ -26,6 +26,7 @@ from apiserver.client.transport import LineStream, Pairs, TransportResponse
 from apiserver.errors import ServerUnreachableError
 from apiserver.objects.meta import split_lines
 from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.http_errors import describe_http_error
 from kvcluster.support.http_writes import IdleCheckingConnector, send_writes_once
 from kvcluster.support.kubeconfig import Kubeconfig, KubeconfigError
 from kvcluster.support.kubeconfig.renewal import RenewedCredentials
@@ -416,6 +417,4 @@ async def _read_chunks(
 
 
 def _describe_error(error: BaseException) -> str:
-    if isinstance(error, aiohttp.ClientHttpProxyError):  # its message has the proxy's URL, which may have a password
-        return f"the proxy responded to CONNECT with status {error.status}"
-    return str(error) or type(error).__name__
+    return describe_http_error(error) or type(error).__name__

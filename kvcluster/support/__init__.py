@@ -8,6 +8,7 @@ timing/         injectable clocks, backoff and latency histograms
 configuration/  command-line flags, and checks of arguments
 security/       certificates, TLS and mTLS
 encoding/       varints, chunks and in-memory compression
+http_errors     words the errors of an aiohttp client
 http_writes     keeps aiohttp from sending a write twice
 steps           long work as a generator that can be paused
 caches          the eviction rule of bounded caches

@@ -16,6 +16,7 @@ from apiserver.objects.meta import Object
 from apiserver.server.aggregation.documents import read_resources
 from apiserver.server.registry import Registry
 from apiserver.server.upstreams import ServiceAddresses, Upstream, open_session
+from kvcluster.support.http_errors import describe_http_error
 
 TIMEOUT_S = 5.0
 """The timeout of upstream's availability controller. A slower server counts as unavailable."""
@@ -86,4 +87,4 @@ async def read_json(upstream: Upstream, path: str, tls: SSLContext) -> Any:
         message = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)"
         raise ConnectionError(f'Get "{url}": {message}') from error
     except aiohttp.ClientError as error:
-        raise ConnectionError(f'Get "{url}": {error}') from error
+        raise ConnectionError(f'Get "{url}": {describe_http_error(error)}') from error

@@ -28,6 +28,7 @@ from apiserver.server.auth import InvalidTokenError, User, id_tokens, issuer_doc
 from apiserver.server.upstreams import Egress, Upstream, open_session, tls_context
 from apiserver.server.upstreams.responses import MAX_REDIRECTS, find_redirect, keep_encoding, read_body
 from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.http_errors import describe_http_error
 from kvcluster.support.timing.timers import TimerClock
 
 log = logging.getLogger(__name__)
@@ -178,7 +179,7 @@ class _IssuerClient:
         except TimeoutError:
             reason = "context deadline exceeded"
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            reason = str(error) or "EOF"
+            reason = describe_http_error(error) or "EOF"
         raise FetchError(f'Get "{url}": {reason}')
 
 

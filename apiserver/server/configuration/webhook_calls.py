@@ -35,6 +35,7 @@ from apiserver.server.upstreams.responses import (
     keep_encoding,
     read_body,
 )
+from kvcluster.support.http_errors import describe_http_error
 from kvcluster.support.kubeconfig import Kubeconfig, KubeconfigError
 from kvcluster.support.kubeconfig.renewal import RenewedCredentials
 from kvcluster.support.timing import unpatched
@@ -157,7 +158,7 @@ class WebhookClient:
         except TimeoutError:
             reason = "context deadline exceeded"
         except (aiohttp.ClientError, OSError, ValueError) as error:
-            reason = str(error) or "EOF"
+            reason = describe_http_error(error) or "EOF"
             if isinstance(error, OSError) and error.errno == errno.ECONNRESET:
                 error_type = TransientCallError
         except StatusError as error:

@@ -27,6 +27,7 @@ from apiserver.protocols.kubelet_socket import SOCKET_ANNOTATION, SOCKET_NAME
 from apiserver.server.registry import Registry
 from apiserver.server.upstreams import Upgrade, Upstream, open_session, tls_context, upgrade
 from kvcluster.support.files.user_files import read_file
+from kvcluster.support.http_errors import describe_http_error
 
 if TYPE_CHECKING:
     import aiohttp
@@ -121,7 +122,7 @@ class Kubelets:
             raise build_rejection(response.status, message, pod, "pods/log")
         except (aiohttp.ClientError, OSError, TimeoutError) as error:
             await session.close()
-            raise internal_error(f'Get "{url}": {str(error) or "dial unix: i/o timeout"}') from error
+            raise internal_error(f'Get "{url}": {describe_http_error(error) or "dial unix: i/o timeout"}') from error
         except BaseException:
             await session.close()
             raise

@@ -13,6 +13,7 @@ from prometheus_client.parser import text_string_to_metric_families
 from kvcluster.client import MemberInfo, TlsConfig
 from kvcluster.config import find_socket_path
 from kvcluster.support.errors import ClusterError
+from kvcluster.support.http_errors import describe_http_error
 from kvcluster.support.security.tls import build_grpc_client_context
 from kvcluster.support.sockets.dialing import new_tcp_socket
 
@@ -107,5 +108,5 @@ async def _open_session(url: str, tls: TlsConfig) -> AsyncIterator[aiohttp.Clien
         ) as session:
             yield session
     except (aiohttp.ClientError, OSError, KeyError, ValueError) as error:
-        reason = str(error) or type(error).__name__
+        reason = describe_http_error(error) or type(error).__name__
         raise ClusterError(f"HTTP on {url} failed: {reason}") from error

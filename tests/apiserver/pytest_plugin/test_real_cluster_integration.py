@@ -323,7 +323,7 @@ def test_any(kube): pass
     ("cluster", "user", "message"),
     [
         ({}, {}, "Unauthorized"),
-        ({"server": "https://127.0.0.1:1"}, {}, "Cannot connect"),
+        ({"server": "https://127.0.0.1:1"}, {}, "cannot connect to 127.0.0.1:1: Connection refused"),
         ({}, {"client-certificate-data": "eA=="}, "client-key is missing"),
     ],
 )

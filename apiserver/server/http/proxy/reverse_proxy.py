@@ -25,6 +25,7 @@ from apiserver.server.http.responses import Response, StreamSink, text_response
 from apiserver.server.storage import EncodedLines
 from apiserver.server.upstreams import Upstream, open_session, upgrade
 from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.http_errors import describe_http_error
 
 Headers = Sequence[tuple[str, str]]
 
@@ -175,7 +176,7 @@ async def forward(
     except TimeoutError:
         reason = "context deadline exceeded"
     except (aiohttp.ClientError, OSError, ValueError) as error:
-        reason = str(error) or "EOF"
+        reason = describe_http_error(error) or "EOF"
     return text_response(f"error trying to reach service: {reason}", 503)
 
 

@@ -6,7 +6,9 @@
                                              "pause"}; alarms: a line for each store alarm and each full disk;
                                              down: such as ["m0 is paused"]; lostQuorum: a message, or "";
                                              mayBeSlow: whether that message rests only on timeouts;
-                                             downComponents: such as ["component scheduler was killed"]
+                                             downComponents: such as ["component scheduler was killed"];
+                                             hasCloud: whether the cluster runs a cloud provider;
+                                             requests: {NAME: {verb, client, number}}, the last command for each NAME
     GET  /kvcluster/assumptions              what the nodes have assumed (`Assumptions.to_json`)
     GET  /kvcluster/components               {NAME: "running" or "paused"} for those that are alive; only the supervisor
                                              of a multi-process cluster serves it, for the ComponentStatuses
@@ -32,6 +34,7 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from contextlib import asynccontextmanager
 from functools import partial
+from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn, cast
 from urllib.parse import quote
@@ -55,6 +58,7 @@ from kvcluster.cluster.status.members import (
     may_be_slow,
 )
 from kvcluster.support.errors import KvClusterError
+from kvcluster.support.http_errors import describe_http_error
 from kvcluster.support.sockets.listening import BACKLOG, PeerCredFilter
 from kvcluster.virtual_time.virtual_clock import VirtualClock
 
@@ -85,6 +89,8 @@ class Control(ABC):
     def __init__(self, clock: VirtualClock | None = None) -> None:
         self._clock = clock
         self._stopped: dict[str, str] = {}
+        self._requests: dict[str, dict[str, object]] = {}
+        self._request_numbers = count(1)
 
     async def handle(self, request: Request, _: Serve | None = None) -> Response:
         """Handles one request. Raises NotFound, MethodNotAllowed or BadRequest."""
@@ -103,6 +109,8 @@ class Control(ABC):
                     "time": "real" if self._clock is None else "manual",
                     "clockS": None if self._clock is None else self._clock.now_s(),
                     "canChange": self.can_change,
+                    "hasCloud": self.has_cloud(),
+                    "requests": self._requests,
                     "stopped": stopped,
                     "downComponents": [
                         f"component {name} {_DOWN_STATES[verb]}" for name, verb in stopped.items() if name in COMPONENTS
@@ -127,10 +135,19 @@ class Control(ABC):
                     raise method_not_allowed()
                 if name in ROLES:
                     name = result["name"] = await self._resolve_role(name, verb)
-                await _as_bad_request(lambda: self.apply(name, verb))
+                await self._apply_request(name, verb, request.headers.get("user-agent", "").partition("/")[0])
             case _:
                 raise no_such_resource()
         return Response(200, _JSON, encode(result))
+
+    async def _apply_request(self, name: str, verb: str, client: str) -> None:
+        """Records the request first, because a query may see its effect before the change has returned."""
+        self._requests[name] = {"verb": verb, "client": client, "number": next(self._request_numbers)}
+        try:
+            await _as_bad_request(lambda: self.apply(name, verb))
+        except BaseException:
+            self._requests.pop(name, None)
+            raise
 
     async def _resolve_role(self, role: str, verb: str) -> str:
         """Returns the name of the store member with this role. Raises BadRequest if there is none."""
@@ -152,6 +169,10 @@ class Control(ABC):
     async def explain_decision(self, uid: str, node_name: str) -> Explanation:
         """Returns what the scheduler knows of a pod. Raises ServiceUnavailable if its process does not respond."""
         return {}
+
+    def has_cloud(self) -> bool:
+        """Whether the cluster runs a cloud provider."""
+        return False
 
     def find_alive(self) -> dict[str, str]:
         """Returns "running" or "paused" for each component's process. Raises NotFound if it supervises no processes."""
@@ -210,6 +231,7 @@ class LocalControl(Control):
         find_nodes: Returns the currently running nodes, or None if there are none.
         assumptions: What the nodes have assumed.
         explain_decision: Asks the scheduler.
+        has_cloud: Returns whether a cloud provider runs.
     """
 
     def __init__(
@@ -221,8 +243,10 @@ class LocalControl(Control):
         find_nodes: Callable[[], Fleet | RealNodes | None],
         assumptions: AssumptionRecord,
         explain_decision: ExplainDecision,
+        has_cloud: Callable[[], bool],
     ) -> None:
         super().__init__(clock)
+        self._has_cloud = has_cloud
         self._explain_decision = explain_decision
         self._assumptions = assumptions
         self._members = members
@@ -232,6 +256,9 @@ class LocalControl(Control):
 
     async def members(self) -> Sequence[MemberStatus]:
         return await self._members()
+
+    def has_cloud(self) -> bool:
+        return self._has_cloud()
 
     async def read_assumptions(self) -> Assumptions:
         return self._assumptions.read()
@@ -358,15 +385,18 @@ async def forward_request(socket: Path, request: Request, _: Serve | None = None
     """Forwards a request to the process that listens on a Unix socket. Raises ServiceUnavailable."""
     import aiohttp  # noqa: PLC0415 - aiohttp is slow to load
 
-    upstream = Upstream(_URL, socket=str(socket))
+    upstream, headers = Upstream(_URL, socket=str(socket)), {"User-Agent": request.headers.get("user-agent", "")}
     try:
         async with (
             open_session(upstream) as session,
-            session.request(request.method, _URL + request.path, data=request.body or None) as response,
+            session.request(
+                request.method, _URL + request.path, headers=headers, data=request.body or None
+            ) as response,
         ):
             return Response(response.status, _JSON, await response.read())
     except (aiohttp.ClientError, OSError) as error:
-        raise service_unavailable(f"the process that runs this component does not respond: {error}") from None
+        reason = describe_http_error(error)
+        raise service_unavailable(f"the process that runs this component does not respond: {reason}") from None
 
 
 async def request_components(socket: Path) -> Mapping[str, str]:
@@ -404,7 +434,8 @@ async def serve_control(socket: Path, control: Control) -> AsyncIterator[None]:
     from kvcluster.support.security.http_logs import AiohttpServer  # noqa: PLC0415 - aiohttp is slow to load
 
     async def handle(received: web.BaseRequest) -> web.Response:
-        request = Request(received.method, received.path, {}, {}, await received.read(), LOOPBACK_USER)
+        headers = {"user-agent": received.headers.get("User-Agent", "")}
+        request = Request(received.method, received.path, {}, headers, await received.read(), LOOPBACK_USER)
         try:
             response = await control.handle(request)
         except StatusError as error:

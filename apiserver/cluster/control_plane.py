@@ -170,4 +170,5 @@ class ControlPlane:
             lambda: self.nodes,
             self.builtin.assumptions,
             self.builtin.explain_decision,
+            self.builtin.has_cloud,
         )

@@ -554,6 +554,9 @@ class ProcessControl(Control):
     async def explain_decision(self, uid: str, node_name: str) -> Explanation:
         return await self._cluster.explain_decision(uid, node_name)
 
+    def has_cloud(self) -> bool:
+        return self._cluster._cloud != "none"
+
     def find_alive(self) -> dict[str, str]:
         """Looks at the processes, so that it also sees the effects of signals that the user has sent."""
         states = {}

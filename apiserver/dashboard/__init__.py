@@ -3,6 +3,7 @@
 server      the HTTP server, at a capability URL
 handlers    its endpoints
 events      the event stream: who changed what, and how the view model changes
+liveness    whether the objects are live: the cluster is available, and every informer is in sync
 unwatched   polls the kinds that the dashboard only diagnoses
 view_model  the data that the dashboard shows for each object
 states      the state of a pod, a node or a custom resource, for all views

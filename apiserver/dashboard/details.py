@@ -15,10 +15,22 @@ The names of the sections depend only on the kind, so that their buttons never m
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Iterable
 from typing import Any, cast
 
-from apiserver.client import Client, Object, ResourceName, discover, is_finished, is_mirror, resource_name, split_key
+from apiserver.client import (
+    Client,
+    Object,
+    Objects,
+    ResourceName,
+    discover,
+    is_finished,
+    is_mirror,
+    resource_name,
+    split_key,
+)
+from apiserver.client.resources import path_of
 from apiserver.dashboard.actions import DashboardAction, explain_scaling, find_component_actions, find_object_actions
 from apiserver.dashboard.components import COMPONENTS, MEMBER, NODE_COMPONENTS
 from apiserver.dashboard.kinds import explain_kind, qualify_kind
@@ -26,6 +38,7 @@ from apiserver.dashboard.links import (
     MAX_ROWS,
     Rows,
     build_link,
+    build_rows,
     link_owned_by_custom,
     link_owners,
     list_owned_kinds,
@@ -36,6 +49,7 @@ from apiserver.dashboard.states import (
     Circumstances,
     describe_custom_resource,
     describe_node,
+    explain_restart,
     find_pod_state,
     list_last_crashes,
     read_circumstances,
@@ -43,11 +57,13 @@ from apiserver.dashboard.states import (
 from apiserver.dashboard.status import list_component_facts, read_state
 from apiserver.dashboard.view_model import WATCHED, find_devices, read_columns
 from apiserver.diagnosis.changes import query_server
+from apiserver.diagnosis.conventions import explain_by_convention
 from apiserver.diagnosis.crashes import Crash, list_crashes
 from apiserver.diagnosis.history import fetch_history
-from apiserver.diagnosis.known_objects import is_custom, time_of_event
+from apiserver.diagnosis.known_objects import WORKLOADS, KnownObjects, is_custom, time_of_event
 from apiserver.diagnosis.loading import diagnose_object
-from apiserver.diagnosis.verdicts import name_of
+from apiserver.diagnosis.readiness import NOT_READY
+from apiserver.diagnosis.verdicts import Problem, Severity, name_of
 from apiserver.errors import ServerUnreachableError, StatusError, ignoring, no_such_resource
 from apiserver.objects import api
 from apiserver.objects.kinds.core.default_container import find_default_container
@@ -60,6 +76,10 @@ from kvcluster.support.wording import and_more
 
 HIDDEN = ("Name", "Age", "Node", "Node Selector", "Selector", "Readiness Gates", "Nominated Node")
 """The `kubectl get` columns that the detail view omits, because they add no information or become a link."""
+TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io,application/json"
+"""The Accept header for an object's row. An aggregated API may serve no Table, and then responds with the object."""
+EVICTION = "Its pods are evicted about six minutes after its last heartbeat, unless they tolerate that for longer."
+"""A node is not Ready after 50 s, and a pod tolerates that for 300 s by default."""
 EMPTY = ("", "<none>", "<unset>", "<unknown>")
 
 
@@ -113,38 +133,49 @@ async def _describe_object(client: Client, kind: str, key: str, shown_namespace:
         return {"title": title, "text": "It no longer exists."}
 
     circumstances = read_circumstances(await query_server(client, "/kvcluster/members"), unpatched.time())
+    if kind in WORKLOADS:
+        circumstances = circumstances._replace(nodes=await _list_nodes(client, kind, obj))
     crash = _find_telling_crash(obj, circumstances) if kind == "Pod" else None
+    pods = [obj] if kind == "Pod" else []
+    problems: list[Problem] = []
 
     async def read_history() -> str:
         return str(await fetch_history(client, resource, name, namespace))
 
+    async def read_rows(owned_kind: str) -> Rows:
+        owned = await read_owned(client, kind, obj, owned_kind, shown_namespace)
+        if owned_kind == "Pod" and kind in WORKLOADS:
+            pods.extend(owned)
+        return build_rows(owned_kind, owned, circumstances)
+
     async def diagnose() -> str:
         if stop := explain_stopped_node(kind, obj, circumstances):
-            return stop
-        problems = (await diagnose_object(client, plain_kind, obj)).problems
-        if crash is not None and not any(problem.obstacle.crash for problem in problems):
-            lines = [f'Container "{crash.container}" was restarted after a crash: {crash}']
-        else:
-            lines = []
-        return "\n".join(
-            lines + [f"{problem.label.capitalize() or 'Not ready: '}{problem.message}" for problem in problems]
+            return f"{stop} {EVICTION}"
+        problems.extend((await diagnose_object(client, plain_kind, obj)).problems)
+        if "Pods" in sections:
+            await asyncio.wait([sections["Pods"]])
+        lines = (
+            []
+            if any(each.obstacle.crash for each in problems)
+            else await _explain_restarts(client, pods, circumstances)
         )
+        return "\n".join(lines + [_format_problem(problem) for problem in problems])
 
     readers: dict[str, Awaitable[Rows | str]] = {"Events": _read_events(client, kind, obj)}
     for owned_kind in list_owned_kinds(kind):
-        readers[f"{owned_kind}s"] = read_owned(client, kind, obj, owned_kind, shown_namespace, circumstances)
+        readers[f"{owned_kind}s"] = read_rows(owned_kind)
     readers["Who changed what"] = read_history()
     async with Nursery(expected=(StatusError, ServerUnreachableError)) as nursery:
         sections = {section: nursery.start(_or_denial(reader), section) for section, reader in readers.items()}
-        facts = nursery.start(_read_facts(client, kind, obj, circumstances), "facts of an object")
         actions = nursery.start(find_object_actions(client, kind, obj), "actions of an object")
         note = nursery.start(explain_scaling(client, kind, obj), "scalers of an object")
         text = await _or_denial(diagnose())
+        facts = await _read_facts(client, kind, resource, obj, circumstances, problems)
     return {
         "title": title,
         "text": text,
         "uid": obj["metadata"].get("uid", ""),
-        "facts": facts.result(),
+        "facts": facts,
         "sections": {
             **{section: task.result() for section, task in sections.items()},
             "Conditions": _list_conditions(obj),
@@ -155,6 +186,33 @@ async def _describe_object(client: Client, kind: str, key: str, shown_namespace:
         "note": note.result(),
         "actions": _encode_actions(actions.result()),
     }
+
+
+async def _list_nodes(client: Client, kind: str, workload: Object) -> set[str] | None:
+    """Returns the names of the nodes that may have a workload's pods; None if this user may not list them."""
+    selector = f"metadata.name={workload['spec'].get('nodeName', '')}" if kind == "Pod" else ""
+    with ignoring("Forbidden"):
+        nodes, _ = await client.list_all("nodes", field_selector=selector, metadata_only=True)
+        return {node["metadata"]["name"] for node in nodes}
+    return None
+
+
+async def _explain_restarts(client: Client, pods: Objects, circumstances: Circumstances) -> list[str]:
+    """Returns a line about the first pod that is between two crashes, with the reason that its problem row has."""
+    for pod in pods:
+        if crash := find_pod_state(pod, pod_status(pod), circumstances).crash:
+            events: Objects = []
+            with ignoring("Forbidden"):
+                events = await _list_events(client, "Pod", pod)
+            obstacle = explain_restart(pod, crash, KnownObjects({"Event": events}).warnings(pod))
+            return [f'Container "{crash.container}" of {name_of(pod, "Pod")} was {obstacle}']
+    return []
+
+
+def _format_problem(problem: Problem) -> str:
+    if problem.message.startswith(NOT_READY):
+        return problem.message.replace(NOT_READY, "Not ready", 1)
+    return f"{problem.label.capitalize() or 'Not ready: '}{problem.message}"
 
 
 def explain_stopped_node(kind: str, obj: Object, circumstances: Circumstances) -> str:
@@ -178,7 +236,7 @@ def _find_telling_crash(pod: Object, circumstances: Circumstances) -> Crash | No
 def _describe_crash(crash: Crash) -> str:
     finished = crash.terminated.get("finishedAt")
     time = f" at {format_local_time(parse_time(finished))[11:19]}" if finished else ""
-    return f'{crash} in container "{crash.container}"{time}'
+    return f'{crash.ending} in container "{crash.container}"{time}'
 
 
 async def _or_denial(reading: Awaitable[Any]) -> Any:
@@ -223,9 +281,33 @@ def _list_containers(pod: Object) -> list[str]:
     return list(dict.fromkeys([find_default_container(pod), *names]))
 
 
-async def _read_facts(client: Client, kind: str, obj: Object, circumstances: Circumstances) -> Rows:
+async def _read_server_columns(client: Client, resource: ResourceName, obj: Object) -> dict[str, Any]:
+    """Returns an object's row in the server's Table, by column name."""
+    table: Object = {}
+    with ignoring("NotFound", "NotAcceptable"):
+        table = await client.raw(
+            path_of(resource, obj["metadata"].get("namespace"), obj["metadata"]["name"]), accept=TABLE
+        )
+    if table.get("kind") != "Table" or not table.get("rows"):
+        return {}
+    row = zip(table["columnDefinitions"], table["rows"][0]["cells"], strict=False)
+    return {column["name"]: cell for column, cell in row if cell is not None}
+
+
+async def _read_facts(
+    client: Client,
+    kind: str,
+    resource: ResourceName,
+    obj: Object,
+    circumstances: Circumstances,
+    problems: list[Problem],
+) -> Rows:
     metadata = obj["metadata"]
-    columns = read_columns(kind, obj, circumstances.now_s) if kind in WATCHED else {}
+    if kind in WATCHED:
+        columns = read_columns(kind, obj, circumstances.now_s)
+    else:
+        columns = await _read_server_columns(client, resource, obj)
+    links = _link_storage(kind, obj)
     if kind == "Pod":
         columns["Status"] = find_pod_state(obj, pod_status(obj), circumstances).text
         columns["Last crash"] = "\n".join(map(_describe_crash, list_last_crashes(obj)))
@@ -234,9 +316,13 @@ async def _read_facts(client: Client, kind: str, obj: Object, circumstances: Cir
     elif kind == "Node":
         columns["Status"], _ = describe_node(obj, circumstances)
     elif is_custom(obj):
-        columns["Status"], _ = describe_custom_resource(obj)
+        obstacle = next((each.obstacle for each in problems if each.severity is Severity.PROBLEM), None)
+        columns["Status"], _ = describe_custom_resource(obj, obstacle)
+    elif obj["kind"] == "CustomResourceDefinition":  # its Table has no status
+        obstacle = explain_by_convention(obj, is_custom=False)
+        columns["Status"] = obstacle.summary if obstacle else "Established" if _list_conditions(obj) else "no status"
     facts: Rows = [["Namespace", metadata.get("namespace", "")]]
-    facts += [[name, str(cell)] for name, cell in columns.items() if name not in HIDDEN]
+    facts += [[name, links.get(name) or str(cell)] for name, cell in columns.items() if name not in HIDDEN]
     facts.append(["Owner", link_owners(obj)])
     if kind == "Pod":
         node = obj["spec"].get("nodeName")
@@ -250,6 +336,16 @@ async def _read_facts(client: Client, kind: str, obj: Object, circumstances: Cir
     elif is_custom(obj):
         facts.append(["Workloads and Services", await link_owned_by_custom(client, obj)])
     return [[name, value] for name, value in facts if value and value not in EMPTY]
+
+
+def _link_storage(kind: str, obj: Object) -> dict[str, list[dict[str, str]]]:
+    """Returns the links between a claim and its volume, by the name of the column that they replace."""
+    if kind == "PersistentVolumeClaim" and (volume := obj["spec"].get("volumeName")):
+        return {"Volume": [build_link(f"PersistentVolume/{volume}", volume)]}
+    if kind == "PersistentVolume" and (claim := obj["spec"].get("claimRef")):
+        key = f"{claim.get('namespace', '')}/{claim.get('name', '')}"
+        return {"Claim": [build_link(f"PersistentVolumeClaim/{key}", key)]}
+    return {}
 
 
 async def _link_endpoints(client: Client, service: Object) -> list[dict[str, str]]:
@@ -273,7 +369,7 @@ async def _link_endpoints(client: Client, service: Object) -> list[dict[str, str
     return links
 
 
-async def _read_events(client: Client, kind: str, obj: Object) -> Rows:
+async def _list_events(client: Client, kind: str, obj: Object) -> Objects:
     metadata = obj["metadata"]
     selectors = [f"involvedObject.uid={metadata.get('uid', '')}"]
     if kind == "Node":  # controllers write the node's UID into this field, and kubelets write its name
@@ -281,6 +377,11 @@ async def _read_events(client: Client, kind: str, obj: Object) -> Rows:
     events = []
     for selector in selectors:
         events += (await client.list_all("events", metadata.get("namespace"), field_selector=selector))[0]
+    return events
+
+
+async def _read_events(client: Client, kind: str, obj: Object) -> Rows:
+    events = await _list_events(client, kind, obj)
     return [
         [
             format_local_time(parse_time(f"{time_of_event(event)}Z"))[11:19],

@@ -17,7 +17,7 @@
     timeZone  the name of the time zone, such as "CET"
     rejected  the kinds that this user may not read
     store     the response of GET /kvcluster/members (control.py); {} if the cluster has no such endpoint
-    outage    why the cluster is unavailable (health.py); "" if it is available
+    outage    why the objects may be stale (liveness.py); "" if they are live
 
 A message is sent at least every HEARTBEAT_S seconds, so that the browser can detect a dead connection.
 """
@@ -34,6 +34,7 @@ from typing import Any
 from apiserver.client import Client, is_mirror, key_of
 from apiserver.dashboard.components import find_path
 from apiserver.dashboard.incidents import Incidents
+from apiserver.dashboard.liveness import Liveness
 from apiserver.dashboard.problems import find_crash_problems, summarize_by_namespace, summarize_problems
 from apiserver.dashboard.starting import find_end_of_start
 from apiserver.dashboard.states import read_circumstances
@@ -42,7 +43,7 @@ from apiserver.dashboard.view_model import WATCHED, ViewModel
 from apiserver.diagnosis.activity import describe_change
 from apiserver.diagnosis.changes import Changes, ObjectChange
 from apiserver.diagnosis.crash_logs import BackgroundCrashLogs
-from apiserver.diagnosis.health import check_health
+from apiserver.diagnosis.health import Health
 from apiserver.errors import ServerUnreachableError, StatusError
 from apiserver.objects.meta import format_local_time
 from apiserver.objects.semantics.services import service_key_of
@@ -65,13 +66,15 @@ async def stream_events(client: Client, namespace: str | None = None) -> AsyncGe
     failures: list[Exception] = []
     tasks = Tasks(failures.append, expected=(StatusError, ServerUnreachableError))
     async with AsyncExitStack() as stack:
-        reading = tasks.start(stack.enter_async_context(Changes(client, WATCHED, namespace)), "dashboard lists")
+        changes = Changes(client, WATCHED, namespace)
+        liveness = Liveness(client, changes)
+        reading = tasks.start(stack.enter_async_context(changes), "dashboard lists")
         try:
             while not (await asyncio.wait({reading}, timeout=HEARTBEAT_S))[0]:
-                yield await _poll_health(client)  # a large cluster is loading, or the store has no quorum
+                yield await liveness.poll()  # a large cluster is loading, or the store has no quorum
         finally:
             await tasks.stop()
-        changes = reading.result()
+        reading.result()
         model = ViewModel(changes.present, changes.past, unpatched.time())
         first = {
             "objects": dict(model.items),
@@ -102,17 +105,20 @@ async def stream_events(client: Client, namespace: str | None = None) -> AsyncGe
                     has_changed = True
                 started_s = unpatched.monotonic()
                 if started_s >= next_heartbeat_s:
-                    message |= await _poll_health(client)
-                    if message["outage"]:
+                    was_down = liveness.health.store.get("down")
+                    message |= await liveness.poll()
+                    health = liveness.health
+                    has_changed |= health.store.get("down") != was_down
+                    if health.outage:
                         unwatched.note_outage()
-                    if "store" in message and (message["store"] or not message["outage"]):
+                    if health.has_responded and (health.store or not health.outage):
                         observed = _observe(model, incidents, message["store"], revision)
                         if observed:
                             message["changes"] = [*message.get("changes", ()), *observed]
                         has_changed |= bool(observed) or model.circumstances.now_s >= next_problem_s
                     next_heartbeat_s = unpatched.monotonic() + HEARTBEAT_S
                 if (has_changed or logs.has_new_lines or unwatched.has_changed) and started_s >= next_diagnosis_s:
-                    problems, next_problem_s = _find_problems(model, unwatched, logs)
+                    problems, next_problem_s = _find_problems(model, unwatched, logs, liveness.health)
                     message |= problems
                     has_changed = False
                     next_diagnosis_s = started_s + max(HEARTBEAT_S, IDLE_FACTOR * (unpatched.monotonic() - started_s))
@@ -162,19 +168,17 @@ def _describe(change: ObjectChange) -> Message:
     return {**activity._asdict(), "actor": activity.actor_label, "key": key, "path": find_path(activity, change)}
 
 
-async def _poll_health(client: Client) -> Message:
-    health = await check_health(client)
-    return {"outage": health.outage, **({"store": health.store} if health.has_responded else {})}
-
-
-def _find_problems(model: ViewModel, unwatched: UnwatchedObjects, logs: BackgroundCrashLogs) -> tuple[Message, float]:
+def _find_problems(
+    model: ViewModel, unwatched: UnwatchedObjects, logs: BackgroundCrashLogs, health: Health
+) -> tuple[Message, float]:
     """Returns the fields about problems, and the time at which the next starting object becomes a problem."""
     diagnosis, now_s = unwatched.diagnose(), model.circumstances.now_s
     timed = [(find_end_of_start(problem, model.objects), problem) for problem in diagnosis.problems]
     problems = [problem for due_s, problem in timed if due_s <= now_s]
     problems = logs.annotate([*problems, *find_crash_problems(model, problems)])
+    down = health.store.get("down", [])
     fields = {
-        "problems": summarize_problems(problems, diagnosis.unlisted),
-        "problemsByNamespace": summarize_by_namespace(problems, diagnosis.unlisted),
+        "problems": summarize_problems(problems, diagnosis.unlisted, down),
+        "problemsByNamespace": summarize_by_namespace(problems, diagnosis.unlisted, down),
     }
     return fields, min((due_s for due_s, _ in timed if due_s > now_s), default=math.inf)

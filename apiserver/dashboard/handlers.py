@@ -35,6 +35,8 @@ from apiserver.protocols.capability_url import CapabilityUrl
 from kvcluster.support.concurrency.tasks import Nursery
 from kvcluster.support.timing import unpatched
 
+USER_AGENT = "dashboard/kvcluster"
+"""The author of the actions in the page, as the timeline and `apiserver history` name it."""
 LOG_LINES = 501
 """The past lines that a log starts with: about ten screens, and one line by which log.js knows that there are more."""
 HEADERS = {
@@ -71,7 +73,7 @@ class DashboardHandler:
                 case "POST", ["act"] if request.content_type == "application/json":  # prevents CSRF
                     body = decode_json(await request.read()).obj
                     key, label, uid = (str(body.get(field, "")) for field in ("key", "label", "uid"))
-                    return _json_response(await run_action(self._client, key, label, uid))
+                    return _json_response(await run_action(self._client.with_user_agent(USER_AGENT), key, label, uid))
                 case "GET", []:
                     return web.Response(status=308, headers={"Location": f"{request.path}/"})
                 case "GET", _:

@@ -20,6 +20,7 @@ class Incidents:
 
     def __init__(self) -> None:
         self._stopped: dict[str, str] | None = None
+        self._attributed: set[int] = set()  # the numbers of the requests that have had their line
         self._leader = ""
         self._has_quorum = True
 
@@ -36,11 +37,11 @@ class Incidents:
         self._stopped = stopped = stopped | store.get("stopped", {})
         for name in {**(before or {}), **stopped}:
             if stopped.get(name) != (before or {}).get(name):
-                verb = _VERBS[stopped.get(name)]
+                verb, actor = _VERBS[stopped.get(name)], self._find_actor(store, name, stopped.get(name, "start"))
                 if name in (*roles, *STOPPABLE):
-                    lines.append((name, Activity("", verb, name)))
+                    lines.append((name, Activity(actor, verb, name)))
                 else:  # a node, or a device such as "node-0/gpu-1"
-                    lines.append((f"Node/{name.partition('/')[0]}", Activity("", verb, f"node/{name}")))
+                    lines.append((f"Node/{name.partition('/')[0]}", Activity(actor, verb, f"node/{name}")))
 
         has_quorum = not store.get("lostQuorum")
         if has_quorum != self._has_quorum and not store.get("mayBeSlow"):
@@ -53,8 +54,17 @@ class Incidents:
             lines.append((leader, Activity("store", "elects", leader, "as its leader")))
 
         if before is None:
+            self._attributed |= {request["number"] for request in store.get("requests", {}).values()}
             return []
         shown = {"members": [{"name": name, "role": role} for name, role in roles.items()], "stopped": stopped}
         return [
             {**line._asdict(), "actor": line.actor_label, "key": key, "path": [], "store": shown} for key, line in lines
         ]
+
+    def _find_actor(self, store: AnyObject, name: str, verb: str) -> str:
+        """Returns who requested a change through the control API; "" if it had another cause, such as a signal."""
+        request = store.get("requests", {}).get(name)
+        if request is None or request["verb"] != verb or request["number"] in self._attributed:
+            return ""
+        self._attributed.add(request["number"])
+        return str(request["client"])

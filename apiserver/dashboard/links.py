@@ -45,10 +45,8 @@ def list_owned_kinds(kind: str) -> list[str]:
     return ["Pod"] if kind == "Node" or (kind in WORKLOADS and kind != "Pod") else []
 
 
-async def read_owned(
-    client: Client, kind: str, obj: Object, owned_kind: str, namespace: str | None, circumstances: Circumstances
-) -> Rows:
-    """Returns the rows for one of `list_owned_kinds`. A node's pods are those in `namespace`, unless that is None."""
+async def read_owned(client: Client, kind: str, obj: Object, owned_kind: str, namespace: str | None) -> Objects:
+    """Returns the objects of one of `list_owned_kinds`. A node's pods are those in `namespace`, unless that is None."""
     metadata = obj["metadata"]
     if kind == "Node":
         owned, _ = await client.list_all("pods", namespace, field_selector=f"spec.nodeName={metadata['name']}")
@@ -57,7 +55,12 @@ async def read_owned(
         if kind in INTERMEDIATE and owned_kind == "Pod":
             uids = {each["metadata"]["uid"] for each in await _list_owned(client, INTERMEDIATE[kind], obj, uids)}
         owned = await _list_owned(client, owned_kind, obj, uids)
-    rows = [_build_row(owned_kind, each, circumstances) for each in owned[:MAX_ROWS]]
+    return owned
+
+
+def build_rows(kind: str, owned: Objects, circumstances: Circumstances) -> Rows:
+    """Returns the section for a result of `read_owned`."""
+    rows = [_build_row(kind, each, circumstances) for each in owned[:MAX_ROWS]]
     return [*rows, [and_more(len(owned) - MAX_ROWS), ""]] if len(owned) > MAX_ROWS else rows
 
 

@@ -22,10 +22,11 @@ from typing import Any
 
 from apiserver.client import is_mirror, key_of
 from apiserver.dashboard.kinds import qualify_kind
-from apiserver.dashboard.states import CRASHING, find_pod_state
+from apiserver.dashboard.states import explain_restart, find_pod_state
 from apiserver.dashboard.view_model import ViewModel
+from apiserver.diagnosis.known_objects import KnownObjects
 from apiserver.diagnosis.report import describe_unlisted
-from apiserver.diagnosis.verdicts import Obstacle, Problem, Severity
+from apiserver.diagnosis.verdicts import Problem, Severity
 from apiserver.objects.kinds.core.pod_row import pod_status
 
 MAX_ROWS = 50
@@ -39,21 +40,26 @@ Two are as easy to read in rows of their own.
 """
 
 
-def summarize_problems(problems: Iterable[Problem], unlisted: Sequence[str] = ()) -> dict[str, Any]:
+def summarize_problems(
+    problems: Iterable[Problem], unlisted: Sequence[str] = (), down: Sequence[str] = ()
+) -> dict[str, Any]:
     """Returns the list, most severe first. Omits objects that are still making progress.
 
-    `unlisted` are the resources that could not be listed. They share the last row.
+    `unlisted` are the resources that could not be listed. They share the last row. `down` has a line such as "m0 is paused"
+    for each member of the store that is down. They get the first rows.
     """
     shown = [problem for problem in problems if not problem.obstacle.is_progressing]
     shown.sort(key=lambda problem: list(Severity).index(problem.severity))
     groups = _group_by_cause(shown)
     seen: Counter[str] = Counter()
-    rows = []
+    rows = [_build_member_row(line) for line in down]
     for group in groups[:MAX_ROWS]:
         name = group[0].name
         seen[name] += 1  # an object may have several warnings
         rows.append({"id": f"{name} {seen[name]}", **_build_row(group)})
     totals = Counter(problem.severity.value for problem in shown)
+    if down:
+        totals[Severity.PROBLEM.value] += len(down)
     if unlisted:
         rows.append(_build_unlisted_row(unlisted))
         totals[Severity.UNKNOWN.value] += 1
@@ -64,7 +70,9 @@ def summarize_problems(problems: Iterable[Problem], unlisted: Sequence[str] = ()
     }
 
 
-def summarize_by_namespace(problems: Iterable[Problem], unlisted: Sequence[str]) -> dict[str, dict[str, Any]]:
+def summarize_by_namespace(
+    problems: Iterable[Problem], unlisted: Sequence[str], down: Sequence[str]
+) -> dict[str, dict[str, Any]]:
     """Returns the list of each namespace that has findings, and that of the namespace ""."""
     groups: dict[str, list[Problem]] = {"": []}
     for problem in problems:
@@ -72,7 +80,10 @@ def summarize_by_namespace(problems: Iterable[Problem], unlisted: Sequence[str])
         namespace = metadata["name"] if problem.kind == "Namespace" else metadata.get("namespace", "")
         is_control_plane = problem.kind == "Pod" and is_mirror(dict(problem.object))
         groups.setdefault("" if is_control_plane else namespace, []).append(problem)
-    return {name: summarize_problems(group, () if name else unlisted) for name, group in groups.items()}
+    return {
+        name: summarize_problems(group) if name else summarize_problems(group, unlisted, down)
+        for name, group in groups.items()
+    }
 
 
 def find_crash_problems(model: ViewModel, reported: Iterable[Problem]) -> list[Problem]:
@@ -80,6 +91,7 @@ def find_crash_problems(model: ViewModel, reported: Iterable[Problem]) -> list[P
     known = {_find_key(problem) for problem in reported if problem.severity is Severity.PROBLEM}
     problems: dict[str, Problem] = {}
     pods: defaultdict[str, list[Any]] = defaultdict(list)
+    events = KnownObjects({"Event": model.objects.get("Event", {}).values() if model.crashing else ()})
     for key in model.crashing:
         pod = model.objects["Pod"][key]
         workload = model.items[f"Pod/{key}"]["workload"]
@@ -87,10 +99,8 @@ def find_crash_problems(model: ViewModel, reported: Iterable[Problem]) -> list[P
         obj = model.objects.get(kind, {}).get(workload_key)
         if obj is None:
             workload, kind, obj = f"Pod/{key}", "Pod", pod
-        if workload not in known:
-            crash = find_pod_state(pod, pod_status(pod), model.circumstances).crash
-            obstacle = Obstacle(CRASHING, str(crash), pod, reason=CRASHING, detail=str(crash), crash=crash)
-            problems.setdefault(workload, Problem(kind, obj, obstacle))
+        if workload not in known and (crash := find_pod_state(pod, pod_status(pod), model.circumstances).crash):
+            problems.setdefault(workload, Problem(kind, obj, explain_restart(pod, crash, events.warnings(pod))))
             pods[workload].append(pod)
     return [
         problem._replace(obstacle=problem.obstacle._replace(pods=tuple(pods[workload])))
@@ -119,6 +129,18 @@ def _build_row(group: Sequence[Problem]) -> dict[str, Any]:
             {"key": _find_key(problem), "name": problem.name, "text": str(problem)} for problem in group[:MAX_KEYS]
         ],
         "pods": list(pods)[:MAX_KEYS],
+    }
+
+
+def _build_member_row(line: str) -> dict[str, Any]:
+    name, _, state = line.partition(" ")
+    return {
+        "id": f"member {name}",
+        "level": Severity.PROBLEM.value,
+        "reason": state,
+        "detail": "",
+        "objects": [{"key": name, "name": f"member/{name}", "text": f"store member {line}"}],
+        "pods": [],
     }
 
 

@@ -13,22 +13,35 @@ from typing import Any
 
 from apiserver.client import Discovery
 from apiserver.dashboard.kinds import qualify_kind
+from apiserver.errors import bad_request
 from apiserver.objects.meta import parse_label_selector
 
 _WORD = re.compile(r"(?:\([^)]*\)?|\s+(?:in|notin)\s*(?=\()|\s*(?:,|[=!]?=|[<>])\s*|[^\s(])+")
 """A word ends at a space, unless that is inside a selector, as in "tier in (a, b), app = web"."""
 _FLAG = re.compile(r"(--namespace|--selector|-[nl](?=$|=))=?(.*)|(-[nl])(.+)", re.S)
+_OUTPUT = re.compile(r"(?:-o|--output|--sort-by|--context|--kubeconfig)=?(.*)", re.S)
+_SWITCHES = ("-w", "--watch", "--show-labels", "--no-headers")
+"""Like the flags of _OUTPUT, these do not change which objects kubectl finds in a cluster."""
+_VERBS = ("get", "describe")
 _OPERATOR = re.compile(r"[=!<>(,]")
 
 
 def parse_query(query: str, discovery: Discovery) -> dict[str, Any]:
-    """Raises StatusError if a selector is invalid."""
+    """Raises StatusError if a selector is invalid, or a word of a kubectl command is not understood."""
     namespace: str | None = None
     terms: list[dict[str, Any]] = []
     selectors: list[str] = []
-    words = iter(_WORD.findall(re.sub(r"""^\s*(kubectl\s+)?get\s+|["']""", "", query)))
+    all_words = _WORD.findall(re.sub("[\"']", "", query))
+    # A single word is a name. So is "-0", unless it is part of a command.
+    is_command = needs_verb = len(all_words) > 1 and all_words[0] in ("kubectl", *_VERBS)
+    words = iter(all_words[1:] if is_command and all_words[0] == "kubectl" else all_words)
     for word in words:
-        if word in ("-A", "--all-namespaces"):
+        if word in _SWITCHES and len(all_words) > 1:
+            continue
+        if (output := _OUTPUT.fullmatch(word)) and (is_command or (not output[1] and len(all_words) > 1)):
+            if not output[1]:
+                next(words, "")
+        elif word in ("-A", "--all-namespaces"):
             namespace = ""
         elif flag := _FLAG.fullmatch(word):
             value = flag[2] or flag[4] or next(words, "")
@@ -36,6 +49,12 @@ def parse_query(query: str, discovery: Discovery) -> dict[str, Any]:
                 namespace = value or None
             else:
                 selectors.append(value)
+        elif word.startswith("--") or (is_command and word.startswith("-")):
+            raise bad_request(f'The search does not understand the flag "{word}".')
+        elif needs_verb:
+            if word not in _VERBS:
+                raise bad_request(f'The search does not understand "{word}". It understands "get" and "describe".')
+            needs_verb = False
         else:
             types, _, name = word.partition("/")
             kinds = [] if "/" in name else _find_kinds(types, discovery)

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 
 from apiserver.client import AnyObject, Object, is_deleting, is_mirror, key_of
 from apiserver.diagnosis.conventions import STARTING_PHASES
+from apiserver.diagnosis.deletions import TERMINATING, is_blocked
 from apiserver.diagnosis.known_objects import is_custom
 from apiserver.diagnosis.readiness import WAITING, describe_unready_state
 from apiserver.diagnosis.verdicts import Problem, Severity
@@ -16,7 +17,7 @@ from apiserver.objects.meta import parse_time
 
 START_S = 30.0
 """The ordinary time to schedule a pod, pull its image and start it. The delays in the pod's own spec are added."""
-WAITING_REASONS = ("Unhealthy", "Terminating")
+WAITING_REASONS = ("Unhealthy", TERMINATING)
 """Besides those of WAITING: a probe fails until its server listens, and a rollout waits for its old pods."""
 REPLICATED = ("Deployment", "StatefulSet", "DaemonSet", "ReplicaSet", "ReplicationController")
 
@@ -34,6 +35,9 @@ def find_end_of_start(problem: Problem, objects: Mapping[str, Mapping[str, Objec
         is_waiting = WAITING.fullmatch(obstacle.reason) or obstacle.reason in WAITING_REASONS
         is_held = obstacle.reason == "SchedulingGated"
         return min(map(_find_deadline, pods)) if is_waiting and not is_held else 0.0
+    if obstacle.reason == TERMINATING and not is_blocked(source):
+        # No pod remains, and a controller has yet to notice that. The last pods have used their grace period.
+        return max(parse_time(source["metadata"]["deletionTimestamp"]) + START_S, _find_last_change(source)) + START_S
     if is_custom(source):
         is_waiting = obstacle.reason == "StaleStatus" or obstacle.summary.lower() in (*STARTING_PHASES, "reconciling")
         return _find_last_change(source, "f:spec") + START_S if is_waiting and not is_deleting(source) else 0.0

@@ -1,23 +1,25 @@
 """The state of a pod, a node or a custom resource. The picture, the tables, the search and the details all show it.
 
 It is the STATUS column of `kubectl get`, except where that column misleads: "Running" is also its word for a pod that
-is not ready, for one between two crashes, and for one whose node was killed a moment ago.
+is not ready, for one between two crashes, and for one whose node was killed or deleted a moment ago.
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Any, NamedTuple
+from collections.abc import Container, Mapping
+from typing import Any, NamedTuple, cast
 
 from apiserver.client import AnyObject, Object, is_finished, is_mirror, is_ready
 from apiserver.diagnosis.conventions import READY_PHASES, explain_by_convention, read_phase
 from apiserver.diagnosis.crashes import Crash, find_crash
-from apiserver.diagnosis.readiness import classify_pod
-from apiserver.diagnosis.verdicts import Severity
+from apiserver.diagnosis.readiness import classify_pod, describe_pod_status, explain_crash
+from apiserver.diagnosis.verdicts import Obstacle, Severity
+from apiserver.objects import api
 from apiserver.objects.kinds.core.node import node_status
 from apiserver.objects.meta import parse_time
 
 STOPPED = {"kill": "killed", "pause": "paused"}
+NODE_MISSING = "node missing"
 CRASHING = "restarted after a crash"
 MIN_PROOF_S, MAX_PROOF_S = 60.0, 600.0
 """A container has recovered from a crash when it has run twice as long as before the crash, within these bounds.
@@ -34,10 +36,12 @@ class Circumstances(NamedTuple):
     Attributes:
         now_s: The time of the cluster's clock, in seconds since the epoch.
         stopped: "kill" or "pause" for each node and component that is stopped, by name.
+        nodes: The names of the nodes that exist; None if they are unknown.
     """
 
     now_s: float
     stopped: Mapping[str, str]
+    nodes: Container[str] | None = None
 
 
 class PodState(NamedTuple):
@@ -59,16 +63,25 @@ def find_pod_state(pod: Object, status: str, circumstances: Circumstances) -> Po
     if mark == "terminating" or is_finished(pod):
         return PodState(status, mark)
     # The components of a fake cluster do not run on the node of their mirror pods.
-    if (verb := circumstances.stopped.get(pod["spec"].get("nodeName", ""))) and not is_mirror(pod):
-        return PodState(f"node {STOPPED[verb]}", "problem")
+    if (node := pod["spec"].get("nodeName")) and not is_mirror(pod):
+        if circumstances.nodes is not None and node not in circumstances.nodes:
+            return PodState(NODE_MISSING, "problem")
+        if verb := circumstances.stopped.get(node):
+            return PodState(f"node {STOPPED[verb]}", "problem")
     if mark != "problem" and (crash := _find_recent_crash(pod, circumstances.now_s)):
         return PodState(CRASHING, "problem", crash)
-    return PodState("not ready" if (status, mark) == ("Running", "waiting") else status, mark)
+    return PodState(describe_pod_status(pod, status), mark)
+
+
+def explain_restart(pod: Object, crash: Crash, warnings: dict[str, str]) -> Obstacle:
+    """Returns the obstacle of a pod in the state CRASHING, and of its owners. `warnings` is as for `explain_pod`."""
+    explanation = explain_crash(crash, warnings)
+    return Obstacle(CRASHING, explanation, pod, reason=CRASHING, detail=explanation, crash=crash)
 
 
 def list_last_crashes(pod: Object) -> list[Crash]:
     """Returns the last run of each container if it has failed, even if the container is ready again."""
-    return [crash for container in _list_statuses(pod) if (crash := find_crash(container))]
+    return [crash for container in _list_statuses(pod) if (crash := find_crash(cast(api.Pod, pod), container))]
 
 
 def _list_statuses(pod: AnyObject) -> list[Any]:
@@ -81,7 +94,7 @@ def _find_recent_crash(pod: Object, now_s: float) -> Crash | None:
         if not container.get("restartCount"):
             continue
         restarted = ((container.get("state") or {}).get("running") or {}).get("startedAt")
-        crash = find_crash(container)
+        crash = find_crash(cast(api.Pod, pod), container)
         if not restarted or crash is None or crash.terminated.get("reason") in LOST_WITH_NODE:
             continue
         started, finished = crash.terminated.get("startedAt"), crash.terminated.get("finishedAt")
@@ -101,9 +114,12 @@ def describe_node(node: Object, circumstances: Circumstances) -> tuple[str, str]
     return ",".join([outage or readiness, *others]), outage
 
 
-def describe_custom_resource(obj: Object) -> tuple[str, bool]:
-    """Returns the state that a custom resource reports, and whether it is ready."""
-    obstacle = explain_by_convention(obj, is_custom=True)
+def describe_custom_resource(obj: Object, obstacle: Obstacle | None) -> tuple[str, bool]:
+    """Returns the state of a custom resource with this diagnosis, and whether it is ready.
+
+    The diagnosis includes what the resource owns, because the status that a dead operator has left may say "Ready".
+    """
+    obstacle = explain_by_convention(obj, is_custom=True) or obstacle
     if obstacle is None:
         phase = read_phase(obj)
         return phase if phase.lower() in READY_PHASES else "Ready", True

@@ -22,6 +22,7 @@ class State(StrEnum):
     PAUSED = "paused"
     KILLED = "killed"
     DOWN = "not running"
+    ABSENT = "there is none in this cluster"
     UNKNOWN = "unknown"
 
 
@@ -50,6 +51,8 @@ async def read_state(client: Client, store: Object, key: str) -> State:
     if member := find_member(store, key):
         return _BY_ROLE.get(member["role"], State.UNKNOWN)
     if store.get("canChange"):  # the cluster runs its own cloud, whose controllers are among the others
+        if component in ("cloud", "cloud-controllers") and not store.get("hasCloud", True):
+            return State.ABSENT
         if component == "cloud":
             return State.RUNNING
         if component == "cloud-controllers":

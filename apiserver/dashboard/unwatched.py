@@ -60,14 +60,17 @@ class UnwatchedObjects:
         An object that is newer than that poll gets no warning about its references: their targets may be newer too.
         """
         self.has_changed = False
-        watched = {kind: objects.values() for kind, objects in self._watched.items()}
-        diagnosed = ReadinessExplainer(watched, self._others.objects, self._targets).diagnose().problems
+        diagnosed = self._build_explainer().diagnose().problems
         problems = [
             problem
             for problem in diagnosed
             if not problem.obstacle.is_dangling_reference or _identify(problem.object) in self._referrers
         ]
         return Diagnosis(problems, self._others.unlisted)
+
+    def _build_explainer(self) -> ReadinessExplainer:
+        watched = {kind: objects.values() for kind, objects in self._watched.items()}
+        return ReadinessExplainer(watched, self._others.objects, self._targets)
 
     async def run(self) -> None:
         """Polls until it is cancelled."""
@@ -100,10 +103,12 @@ class UnwatchedObjects:
                 for owner in obj["metadata"].get("ownerReferences") or ():
                     owned[owner["uid"]].append(f"{kind}/{key}")
         items: dict[str, Item] = {}
+        explainer = self._build_explainer() if custom & owned.keys() else None
         for obj in self._others.objects:
             item: dict[str, object] = {"labels": format_labels(obj)}
             if (uid := obj["metadata"]["uid"]) in custom:
-                item["state"], item["isWhole"] = describe_custom_resource(obj)
+                obstacle = explainer.explain(obj["kind"], obj) if explainer else None
+                item["state"], item["isWhole"] = describe_custom_resource(obj, obstacle)
                 item["owns"] = owned[uid]
             items[build_key(obj)] = item
         return items

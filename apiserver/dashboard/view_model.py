@@ -66,9 +66,12 @@ class ViewModel:
 
     def __init__(self, present: Mapping[str, Objects], past: Iterable[ObjectChange] = (), now_s: float = 0.0) -> None:
         """Starts from the `present` objects, by kind, rewound to before the `past` changes."""
-        self.circumstances = Circumstances(now_s, {})
         self.crashing: dict[str, None] = {}  # the keys of the pods in the state CRASHING, which ends with time
         self.objects = {kind: {key_of(obj): obj for obj in objects} for kind, objects in present.items()}
+        self.circumstances = Circumstances(now_s, {}, self.objects.get("Node"))
+        self._pods_by_node: defaultdict[str, dict[str, None]] = defaultdict(dict)
+        for key, pod in self.objects.get("Pod", {}).items():
+            self._pods_by_node[pod["spec"].get("nodeName", "")][key] = None
         for change in reversed(list(past)):
             self._set(change.kind, key_of(change.object), change.old)
         self._slices: defaultdict[str, dict[str, Object]] = defaultdict(dict)
@@ -92,20 +95,23 @@ class ViewModel:
             else:
                 self._slices[service][key] = change.new
             kind, key = "Service", service
-        return self._update(kind, key)
+        updated = self._update(kind, key)
+        if kind == "Node" and None in (change.old, change.new):
+            for pod in self._pods_by_node.get(key, ()):
+                updated |= self._update("Pod", pod)
+        return updated
 
     def observe(self, circumstances: Circumstances) -> dict[str, Item | None]:
         """Applies the passing of time, and the stops and starts of nodes. Returns the updated items, like `apply`."""
         before, after = self.circumstances.stopped, circumstances.stopped
         # A virtual clock can be behind the host's time, with which the model starts. Any crash may then be recent again.
         is_earlier = circumstances.now_s < self.circumstances.now_s
-        self.circumstances = circumstances
+        self.circumstances = circumstances._replace(nodes=self.circumstances.nodes)
         nodes = [name for name in {**before, **after} if before.get(name) != after.get(name)]
         pods = list(self.crashing)
         if is_earlier:
             pods += [key for key in self.objects.get("Pod", {}) if self.items[f"Pod/{key}"]["restarts"]]
-        if nodes:
-            pods += [key for key, pod in self.objects.get("Pod", {}).items() if pod["spec"].get("nodeName") in nodes]
+        pods += [key for node in nodes for key in self._pods_by_node.get(node, ())]
         updated: dict[str, Item | None] = {}
         for kind, keys in (("Node", nodes), ("Pod", pods)):
             for key in keys:
@@ -126,6 +132,14 @@ class ViewModel:
         return {name: item}
 
     def _set(self, kind: str, key: str, obj: Object | None) -> None:
+        if kind == "Pod":
+            if old := self.objects[kind].get(key):
+                node = old["spec"].get("nodeName", "")
+                del self._pods_by_node[node][key]
+                if not self._pods_by_node[node]:
+                    del self._pods_by_node[node]
+            if obj is not None:
+                self._pods_by_node[obj["spec"].get("nodeName", "")][key] = None
         if obj is None:
             self.objects[kind].pop(key, None)
         else:

@@ -22,6 +22,7 @@ from apiserver.diagnosis.differences import differences
 from apiserver.diagnosis.kinds import (
     KubeObject,
 )
+from apiserver.diagnosis.readiness import describe_pod_status
 from apiserver.diagnosis.verdicts import name_of
 from apiserver.objects import api
 from apiserver.objects.kinds.core.pod_row import pod_status
@@ -85,7 +86,7 @@ def _describe_pod(old: api.Pod, new: api.Pod) -> Activity | None:
     if "deletionTimestamp" in new["metadata"] and is_finished(new) and not is_finished(old):
         return Activity(_author_of("Pod", new, "status.phase"), "stops", "")
     if pod_status(old) != status:
-        detail = status + _exit_code(new) if status == "Error" else status
+        detail = status + _exit_code(new) if status == "Error" else describe_pod_status(new, status)
         return Activity(_author_of("Pod", new, "status.phase"), "reports", "", detail)
     if is_ready(old) != is_ready(new):
         author = _author_of("Pod", new, "status.conditions")

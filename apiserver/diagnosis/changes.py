@@ -19,7 +19,8 @@ from collections.abc import AsyncIterator, Mapping
 from functools import partial
 from typing import Any, NamedTuple
 
-from apiserver.client import Client, InformerFactory, Object, Objects, key_of
+from apiserver.client import Client, Informer, InformerFactory, Object, Objects, key_of
+from apiserver.client.informer import is_behind, retry_now
 from apiserver.diagnosis.authors import API_SERVER, ETCD_CLIENT, author_name, find_author
 from apiserver.diagnosis.kinds import (
     KubeObject,
@@ -93,7 +94,7 @@ class Changes:
         self._informers = InformerFactory(client)
         self._buffer: list[ObjectChange] = []
         self._has_changes = asyncio.Event()
-        self._authors_revision = 0  # the revision up to which the authors are known
+        self._has_started = False
         self._has_authors_endpoint = True
         self.rejected: dict[str, StatusError] = {}
         self.present: dict[str, Objects] = {}
@@ -118,7 +119,7 @@ class Changes:
             self.present = {kind: informer.list() for kind, informer in informers.items()}
             revisions = {kind: int(informer.resource_version or 0) for kind, informer in informers.items()}
             for kind, informer in informers.items():
-                receive = partial(self._receive, kind)
+                receive = partial(self._receive, kind, informer)
                 informer.add_handler(on_add=partial(receive, None), on_update=receive, on_delete=receive)
             self._buffer.clear()  # drops the initial adds
             pasts = await run_all(
@@ -133,10 +134,21 @@ class Changes:
         except BaseException:
             await self._informers.stop()
             raise
+        self._has_started = True
         return self
 
     async def __aexit__(self, *_: object) -> None:
         await self._informers.stop()
+
+    @property
+    def is_live(self) -> bool:
+        """Whether the present is loaded, and every kind has its watch. Otherwise changes may be missing."""
+        return self._has_started and not any(map(is_behind, self._informers))
+
+    def retry_now(self) -> None:
+        """Reopens the failed watches without waiting for their backoff, which lasts up to a minute."""
+        for informer in self._informers:
+            retry_now(informer)
 
     async def __aiter__(self) -> AsyncIterator[list[ObjectChange]]:
         """Yields each new batch of changes."""
@@ -150,11 +162,15 @@ class Changes:
     async def _add_authors(self, changes: list[ObjectChange], now_s: float = 0.0) -> list[ObjectChange]:
         """Sorts the changes, and adds authors and times. `now_s` is 0 for past changes."""
         changes.sort(key=lambda change: change.revision)
-        first, writes = await self._query_authors() if changes and self._has_authors_endpoint else (0, {})
-        self._authors_revision = max(self._authors_revision, changes[-1].revision if changes else 0)
+        # After an outage, one kind may catch up later than the others, with older revisions.
+        can_query = changes and self._has_authors_endpoint
+        first, writes = await self._query_authors(changes[0].revision - 1) if can_query else (0, {})
         attributed: list[ObjectChange] = []
         last_s = 0.0
         for change in changes:
+            if change.time_s:
+                attributed.append(change)
+                continue
             write = dict(writes.get(str(change.revision)) or {})
             last_s = write.pop("time", 0.0) or now_s or max(last_s, _time_of(change.object))
             author = author_name(kind=change.kind, obj=change.object, **write) if write else ""
@@ -163,22 +179,27 @@ class Changes:
             attributed.append(change._replace(author=author, time_s=last_s))
         return attributed
 
-    async def _query_authors(self) -> tuple[int, dict[str, Any]]:
+    async def _query_authors(self, after: int) -> tuple[int, dict[str, Any]]:
         """Returns the first revision with a known author, and the authors by revision.
 
         Only our server reports authors, and only to administrators.
         """
         try:
-            response = await self._client.raw("/kvcluster/authors", query={"after": str(self._authors_revision)})
+            response = await self._client.raw("/kvcluster/authors", query={"after": str(after)})
         except (StatusError, ServerUnreachableError) as error:
             self._has_authors_endpoint = not isinstance(error, StatusError) or error.code not in (403, 404, 405)
             return 0, {}
         return response["first"], response["writes"]
 
-    def _receive(self, kind: str, old: Object | None, new: Object | None = None) -> None:
+    def _receive(self, kind: str, informer: Informer, old: Object | None, new: Object | None = None) -> None:
         newest = new or old
         assert newest is not None
-        self._buffer.append(ObjectChange(kind, old, new, _revision_of(newest)))
+        if new is None and is_behind(informer):
+            # A new list lacks the object. Who deleted it, and when, is unknown; its revision is that of its last update.
+            change = ObjectChange(kind, old, None, int(informer.resource_version or 0), time_s=unpatched.time())
+        else:
+            change = ObjectChange(kind, old, new, _revision_of(newest))
+        self._buffer.append(change)
         self._has_changes.set()
 
 

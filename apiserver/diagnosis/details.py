@@ -14,7 +14,7 @@ DETAILS = tuple(
     (re.compile(pattern), template)
     for pattern, template in (
         (r'cannot run (?:"|its command).*', r"\g<0>"),
-        (r"exit code \d+.*", r"\g<0>"),
+        (r"(?:the command ended with )?exit code \d+.*", r"\g<0>"),
         (r'(?:pull|pulling|unpack) image ("[^"]+").*not found', r"image \1 not found"),
         (r'(?:pull|pulling|unpack) image ("[^"]+")', r"cannot pull image \1"),
         (r'storageclass\.storage\.k8s\.io ("[^"]+") not found', r"storage class \1 not found"),

@@ -37,6 +37,7 @@ SANDBOX_EVENTS = ("FailedAttachVolume", "FailedCreatePodSandBox", "FailedMount",
 """The reasons of warning Events that keep a pod from starting its first container."""
 UNRELATED_EVENTS = ("DNSConfigForming", "MultiplePodDisruptionBudgets", NOT_ENFORCED_REASON)
 """The reasons of warning Events that never keep a pod from becoming ready."""
+NOT_READY = "not ready"
 NOT_OBSERVED = "no controller has observed it yet"
 PAUSED = "its rollout is paused"
 _PREEMPTION = re.compile(r"(?<=\.) ([^.]*preemption: .*|not found)$", re.S)
@@ -48,7 +49,9 @@ def describe_unready_state(kind: str, obj: KubeObject) -> str:
     if is_kind(obj, kind, POD):
         if is_ready(obj):
             return "" if is_deleting(obj) else explain_staleness(obj, find_condition(obj, "Ready"))
-        return "" if (obj.get("status") or {}).get("phase") == "Succeeded" else pod_status(obj)
+        return (
+            "" if (obj.get("status") or {}).get("phase") == "Succeeded" else describe_pod_status(obj, pod_status(obj))
+        )
     if kind == "Node":
         return "" if is_ready(obj) else "NotReady"
     if is_kind(obj, kind, PVC):
@@ -68,6 +71,11 @@ def describe_unready_state(kind: str, obj: KubeObject) -> str:
         return ""
     is_observed = "observedGeneration" in status_of(obj) or "generation" not in obj["metadata"]
     return _describe_rollout(rollout) or (explain_staleness(obj) if is_observed else "it has no status yet")
+
+
+def describe_pod_status(pod: api.Pod | Object, status: str) -> str:
+    """Corrects the pod's STATUS column `status`, in which "Running" is also the word for a pod that is not ready."""
+    return NOT_READY if status == "Running" and not is_ready(pod) else status
 
 
 def classify_pod(pod: api.Pod | Object) -> Literal["ready", "done", "terminating", "waiting", "problem"]:
@@ -178,7 +186,7 @@ def explain_pod(pod: api.Pod, warnings: dict[str, str]) -> tuple[str, Crash | No
     for container in status.get("initContainerStatuses", []) + status.get("containerStatuses", []):
         waiting = (container.get("state") or {}).get("waiting") or {}
         if waiting.get("reason", "") not in STARTING:
-            crash = find_crash(container)
+            crash = find_crash(pod, container)
             return _explain_waiting(waiting, crash, warnings), crash
     is_backing_off = "BackOff" in warnings  # otherwise a previous crash may be long past
     crash = next((crash for crash in list_crashes(pod) if is_backing_off or not crash.is_previous), None)
@@ -188,7 +196,7 @@ def explain_pod(pod: api.Pod, warnings: dict[str, str]) -> tuple[str, Crash | No
         has_several = len(pod["spec"].get("containers") or ()) + len(pod["spec"].get("initContainers") or ()) > 1
         return f'{crash} in container "{crash.container}"' if crash and has_several else str(crash or last), crash
     if crash:
-        return "; ".join(filter(None, (str(crash), _find_fatal_probe_failure(warnings)))), crash
+        return explain_crash(crash, warnings), crash
     if not last and (name := _find_running_init_container(pod)):
         return f'init container "{name}" has not exited', None
     return str(last or status.get("message") or (find_condition(pod, "Ready") or {}).get("message", "")), None
@@ -209,7 +217,12 @@ def _explain_waiting(waiting: api.ContainerStateWaiting, crash: Crash | None, wa
     if crash is not None and message == crash.terminated.get("message") and not crash.has_started:
         return f"{waiting['reason']}: {crash}"
     state = ": ".join(filter(None, (waiting["reason"], message)))
-    return "; ".join(filter(None, (state, str(crash or ""), _find_fatal_probe_failure(warnings))))
+    return "; ".join(filter(None, (state, explain_crash(crash, warnings))))
+
+
+def explain_crash(crash: Crash | None, warnings: dict[str, str]) -> str:
+    """Returns a crash, and the failed probe for which the kubelet killed the container. `warnings` is as for `explain_pod`."""
+    return "; ".join(filter(None, (str(crash or ""), _find_fatal_probe_failure(warnings))))
 
 
 def _find_fatal_probe_failure(warnings: dict[str, str]) -> str:

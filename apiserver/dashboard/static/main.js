@@ -90,14 +90,15 @@ class Dashboard extends Component {
     }
     const isWhole = document.documentElement.scrollHeight <= innerHeight
     const count = { ArrowLeft: -1, ArrowRight: 1, ...(isWhole && { PageUp: -1, PageDown: 1 }) }[key]
-    if (count && !target.closest('input, select, .picture, .tables')) this.step(count)
+    const isShortcut = event.altKey || event.ctrlKey || event.metaKey // the browser's, such as Alt+← for Back
+    if (count && !isShortcut && !target.closest('input, select, .picture, .tables')) this.step(count)
   }
 
   renderTimeline() {
     const { timeline } = this
     const { speed, position, changes, outage } = timeline
     const later = changes.length - position
-    const present = outage ? 'no response' : 'now'
+    const present = outage ? 'not live' : 'now'
     const renderSpeed = ([choice, name]) => html`<button aria-pressed=${String(choice === speed && !outage)}
       onClick=${() => timeline.setSpeed(choice)}>${name}</button>`
     return html`<div class="timeline" role="group" aria-label="time">

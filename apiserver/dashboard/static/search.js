@@ -49,7 +49,8 @@ function compileRequirement([label, operator, values]) {
   return ([, { labels }]) => OPERATORS[operator](findLabel(labels, label), values)
 }
 
-// Returns the matching [key, object] pairs. Those whose whole name is one of the words come first.
+// Returns the matching [key, object] pairs. Those whose whole name is one of the words come first, and then
+// those whose node's whole name is.
 function search(view, { namespace, terms, requirements }) {
   const names = terms.map(({ text }) => text.toLowerCase().split('/').at(-1))
   // As in kubectl, -n does not apply to a cluster-scoped kind that the query names.
@@ -58,8 +59,15 @@ function search(view, { namespace, terms, requirements }) {
   const all = (namespace === null ? view : new View(view.timeline, namespace)).listAll()
   const tests = [...terms.map(compileTerm), ...requirements.map(compileRequirement), isInScope]
   const found = tests.reduce((entries, test) => entries.filter(test), all)
-  const groups = Map.groupBy(found, ([, { name }]) => names.includes(name))
-  return [...(groups.get(true) || []), ...(groups.get(false) || [])]
+  const groups = Map.groupBy(found, ([, { name, node }]) => (names.includes(name) ? 0 : 2 - names.includes(node)))
+  return [0, 1, 2].flatMap((rank) => groups.get(rank) || [])
+}
+
+// Returns a sentence about the first word that matches no object at all, or ''.
+function explainNoResults(view, { terms }) {
+  const all = new View(view.timeline, '').listAll()
+  const word = terms.length > 1 && terms.find((term) => term.kinds.length === 0 && !all.some(compileTerm(term)))
+  return word ? `No object matches "${word.text}".` : ''
 }
 
 const parse = (query) => request(`query?${new URLSearchParams({ text: query })}`)
@@ -98,9 +106,12 @@ export class Results extends Component {
       gap = 'A replay has only the kinds that the dashboard watches, such as nodes, workloads and Services.'
     else if (!others) gap = 'ConfigMaps, custom resources and other kinds have not been read yet.'
     else if (unsearched.length > 0) gap = `The search omits kinds that could not be listed: ${unsearched.join(', ')}.`
+    const entries = search(view, parsed)
+    const cause = entries.length === 0 && !failure && others && explainNoResults(view, parsed)
     return html`<div class="tables">
-      <${Table} title="Search results" columns=${COLUMNS} entries=${search(view, parsed)}
+      <${Table} title="Search results" columns=${COLUMNS} entries=${entries}
         isUnknown=${!view.timeline.isKnown} />
+      ${cause && html`<p class="note">${cause}</p>`}
       ${gap && html`<p class="note">${gap}</p>`}
     </div>`
   }

@@ -29,7 +29,7 @@ export class Timeline {
   store = {}
   storeState = '' // changes if a member gets another role, or a component stops or starts
   recent = [] // the changes since the last report of the store
-  outage = '' // why the cluster is unavailable, or the stream is interrupted
+  outage = '' // why the page is not live: the cluster is unavailable, or the server or the stream is behind
   isInterrupted = false
   onUpdate = () => {} // called when there is anything new to draw
   onChange = () => {} // called with the change when playback advances by one change

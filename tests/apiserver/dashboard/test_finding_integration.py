@@ -104,3 +104,32 @@ def test_the_search_finds_a_claim_and_a_workload_by_their_status(page, kube):
     for query, name in (("claim pending", "disk"), ("deployment 2/2", "web")):
         page.get_by_role("searchbox").fill(query)
         expect(page.get_by_role("table", name="Search results").get_by_role("button")).to_have_text([name])
+
+
+def test_a_kubectl_command_finds_its_object_or_names_the_word_that_is_not_understood(page, kube):
+    kube.apply([SHOP, pod("needle", namespace="shop"), pod("get-0")])
+    field, found = page.get_by_role("searchbox"), page.get_by_role("table", name="Search results").get_by_role("button")
+    for query, name in (
+        ("kubectl -n shop get pod needle -o wide", "needle"),
+        ("get", "get-0"),
+        ("describe pod needle", "needle"),
+        ("pod get -0", "get-0"),
+        ("kubectl get po -nshop -oyaml --show-labels", "needle"),
+    ):
+        field.fill(query)
+        expect(found).to_have_text([name])
+    for query, message in (
+        ("kubectl logs needle", 'does not understand "logs"'),
+        ("get pods --chunk-size=5", 'does not understand the flag "--chunk-size=5"'),
+        ("show pod needle", 'No object matches "show".'),
+    ):
+        field.fill(query)
+        page.get_by_text(message).wait_for()
+
+
+def test_the_pods_of_the_node_with_the_exact_name_come_first(tab):
+    with LocalCluster(nodes=11, time="manual") as kube:
+        kube.apply([pod("a", nodeName="node-10"), pod("b", nodeName="node-1")])
+        open_live(tab, url_of(kube))
+        tab.get_by_role("searchbox").fill("pod node-1")
+        expect(tab.get_by_role("table", name="Search results").get_by_role("button")).to_have_text(["b", "a"])

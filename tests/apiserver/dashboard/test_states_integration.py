@@ -271,7 +271,7 @@ def test_a_failover_and_an_outage_in_a_replay_and_on_a_phone(tab):
         lines, leader = tab.get_by_role("region", name="what happens"), tab.locator(".member.leader button")
         first = leader.inner_text()
         act(tab, first, "Kill")
-        expect(lines).to_contain_text(f"kills {first}")
+        expect(lines).to_contain_text(f"dashboard kills {first}")
         expect(lines).to_contain_text(re.compile(f"store elects (?!{first})m. as its leader"))
         act(tab, leader.inner_text(), "Kill")
         expect(lines).to_contain_text("store loses its quorum")
@@ -306,7 +306,7 @@ def test_lists_that_an_outage_has_delayed_are_no_problem(page, kube, monkeypatch
         return others._replace(unlisted=["secrets"], skipped=["Secret"])
 
     with monkeypatch.context() as outage:
-        outage.setattr("apiserver.dashboard.events.check_health", report_outage)
+        outage.setattr("apiserver.dashboard.liveness.check_health", report_outage)
         outage.setattr(unwatched, "load_other_objects", time_out)
         outage.setattr(unwatched, "MIN_INTERVAL_S", 0.1)
         for _ in range(2):  # the first poll has ended when the second starts

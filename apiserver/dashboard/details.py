@@ -307,7 +307,7 @@ async def _read_facts(
         columns = read_columns(kind, obj, circumstances.now_s)
     else:
         columns = await _read_server_columns(client, resource, obj)
-    links = _link_storage(kind, obj)
+    storage = _link_storage(kind, obj)
     if kind == "Pod":
         columns["Status"] = find_pod_state(obj, pod_status(obj), circumstances).text
         columns["Last crash"] = "\n".join(map(_describe_crash, list_last_crashes(obj)))
@@ -322,7 +322,7 @@ async def _read_facts(
         obstacle = explain_by_convention(obj, is_custom=False)
         columns["Status"] = obstacle.summary if obstacle else "Established" if _list_conditions(obj) else "no status"
     facts: Rows = [["Namespace", metadata.get("namespace", "")]]
-    facts += [[name, links.get(name) or str(cell)] for name, cell in columns.items() if name not in HIDDEN]
+    facts += [[name, storage.get(name) or str(cell)] for name, cell in columns.items() if name not in HIDDEN]
     facts.append(["Owner", link_owners(obj)])
     if kind == "Pod":
         node = obj["spec"].get("nodeName")

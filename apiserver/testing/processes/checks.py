@@ -9,7 +9,7 @@ from typing import Literal
 from apiserver.client import AnyObject
 from apiserver.features import using_features
 from apiserver.nodes.handlers import HandlerTarget, run_handler
-from apiserver.nodes.pods import PROBE_ERROR, PROBE_WARNING, ActionFailure
+from apiserver.nodes.pods import PROBE_ERROR, PROBE_WARNING, ActionFailure, describe_timeout
 from apiserver.nodes.prober import TIMED_OUT
 from apiserver.nodes.runtime import AttachedStreams
 from apiserver.sandbox.host_pod import find_host_support
@@ -59,7 +59,7 @@ class _Call:
             failure = await run_handler(target, handler, timeout_s, is_hook=not field.endswith("Probe"))
         if failure is None or failure.reason == PROBE_WARNING:
             return None
-        if self._command is not None and not failure.reason and not _is_timeout(failure):
+        if self._command is not None and not failure.reason and not _is_timeout(failure, handler, timeout_s):
             self.lacks_program = await self._command.wait() == NOT_FOUND
         if self.lacks_program and not pod.program.is_as_written:
             pod.warn(
@@ -70,8 +70,11 @@ class _Call:
         return failure._replace(message=failure.message.strip() or "its command has failed")
 
 
-def _is_timeout(failure: ActionFailure) -> bool:
-    return TIMED_OUT in failure.message or failure.message.startswith("command timed out: ")
+def _is_timeout(failure: ActionFailure, handler: AnyObject, timeout_s: float) -> bool:
+    """The message of a command that has failed is its output, which may tell of a timeout of its own."""
+    if "exec" in handler:
+        return failure.message == describe_timeout(handler["exec"].get("command") or (), timeout_s)
+    return TIMED_OUT in failure.message
 
 
 async def call_probe(pod: ProcessPod, field: ProbeField) -> ProbeResult:
@@ -82,9 +85,8 @@ async def call_probe(pod: ProcessPod, field: ProbeField) -> ProbeResult:
         return ProbeResult()
     is_error = failure.reason == PROBE_ERROR
     is_port_closed = not call.has_connected and not is_error
-    return ProbeResult(
-        failure.message, call.has_connected, is_port_closed, _is_timeout(failure), call.was_port_open, is_error
-    )
+    is_timeout = _is_timeout(failure, probe, probe["timeoutSeconds"])
+    return ProbeResult(failure.message, call.has_connected, is_port_closed, is_timeout, call.was_port_open, is_error)
 
 
 async def call_hook(pod: ProcessPod, name: Literal["postStart", "preStop"], timeout_s: float = 0.0) -> str:

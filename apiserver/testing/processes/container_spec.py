@@ -96,7 +96,7 @@ def prepare_container(
     # Toolchains keep their caches. Those must exist before the private HOME gets its links to them.
     of_test = {**inherit_variables(inherits_all=program.inherits_all), **program.env}
     of_caches = build_cache_variables(of_test, has_other_home="HOME" in {**inputs.variables, **program.env})
-    for path in prepare_caches(of_test | of_caches):
+    for path in prepare_caches(of_test | of_caches, paths.is_covered):
         paths.share(path)
 
     # The host stands for the image. Its proxies are out of reach, and clients would send API requests there.

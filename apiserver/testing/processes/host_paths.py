@@ -101,7 +101,7 @@ class HostPaths:
             os.path.realpath(path), [*self._own, *map(os.path.realpath, self._program.files)]
         )
 
-    def _is_covered(self, path: str) -> bool:
+    def is_covered(self, path: str) -> bool:
         """Returns whether the container lacks the host's file at an absolute path, because it has its own directory there."""
         path = os.path.join(os.path.realpath(os.path.dirname(path)), os.path.basename(path))
         if is_beneath(path, [volume.target for volume in self.volumes if volume.source == volume.target]):
@@ -110,7 +110,7 @@ class HostPaths:
 
     def reach(self, path: str) -> str:
         """Returns where the container finds a file of the host."""
-        if not os.path.isabs(path) or not self._is_covered(path):
+        if not os.path.isabs(path) or not self.is_covered(path):
             return path
         directory = os.path.realpath(os.path.dirname(path))
         return f"{HOST_ROOT}{os.path.join(directory, os.path.basename(path))}"
@@ -120,7 +120,7 @@ class HostPaths:
         entries = []
         for entry in search_path.split(os.pathsep):
             entries.append(entry)
-            if os.path.isabs(entry) and self._is_covered(entry) and os.path.isdir(entry):
+            if os.path.isabs(entry) and self.is_covered(entry) and os.path.isdir(entry):
                 entries.append(self.reach(os.path.realpath(entry)))
         return os.pathsep.join(entries)
 
@@ -128,7 +128,7 @@ class HostPaths:
         """Lets the container change an existing path of the host, unless a volume covers it."""
         path = os.path.realpath(path)
         if (
-            not self._is_covered(path)
+            not self.is_covered(path)
             and not is_beneath(path, self._list_shared())
             and not is_beneath(os.getcwd(), [path])
         ):
@@ -163,7 +163,7 @@ class HostPaths:
         directory, is_of_host = self._choose_directory(arguments if is_own else ["", *words])
         if is_own:
             self._reach_program(arguments, search_path, is_of_host=is_of_host)
-        if is_of_host and self._is_covered(directory):
+        if is_of_host and self.is_covered(directory):
             is_in_volume = is_beneath(os.path.realpath(directory), [*self._covering]) or directory in self._own
             if not is_in_volume or (is_own and _needs_directory(arguments, self._program.env, directory)):
                 self._add(Volume(directory, MOVED_DIR, is_copy=True))
@@ -200,7 +200,7 @@ class HostPaths:
         for path in sorted(set(needed)):
             is_replaced = path not in self._replaced and is_beneath(path, self._replaced)
             is_plain = os.path.isdir(path) or os.path.isfile(path)
-            if is_replaced and is_plain and self._is_covered(path) and not is_beneath(path, self._covering):
+            if is_replaced and is_plain and self.is_covered(path) and not is_beneath(path, self._covering):
                 self._add(Volume(path, path, is_copy=True))
 
     def _is_in_files(self, path: str) -> bool:
@@ -231,7 +231,7 @@ class HostPaths:
             return  # the container may have it
         if self._program.is_as_written and self._is_in_volume(executable):
             return
-        if "/" in arguments[0] or self._is_covered(executable):
+        if "/" in arguments[0] or self.is_covered(executable):
             arguments[0] = self._reach_executable(executable)
         if not INTERPRETER.fullmatch(os.path.basename(executable)):
             return
@@ -254,7 +254,7 @@ class HostPaths:
     def _reach_executable(self, executable: str) -> str:
         """An executable is of no use if a volume covers the interpreter or the installation that it names by its path."""
         resolved, needed = os.path.realpath(executable), ""
-        if resolved != executable and self._is_covered(resolved):
+        if resolved != executable and self.is_covered(resolved):
             if _find_installation(os.path.dirname(executable)) == os.path.dirname(executable):
                 executable = resolved
             else:
@@ -262,7 +262,7 @@ class HostPaths:
         if os.access(resolved, os.R_OK):
             with open(resolved, "rb") as file:
                 shebang = _SHEBANG.match(file.readline(4096))
-            if shebang and self._is_covered(os.fsdecode(shebang[1])):
+            if shebang and self.is_covered(os.fsdecode(shebang[1])):
                 needed = os.fsdecode(shebang[1])
         if needed:
             raise ProgramError(
@@ -288,27 +288,15 @@ def _list_projects() -> list[str]:
 def _list_temporary_paths(program: Program, projects: Sequence[str]) -> list[str]:
     """Returns the existing paths below the temporary directory that the test names, outer ones first."""
     temporary = {os.path.realpath("/tmp"), os.path.realpath(tempfile.gettempdir())}
-    flag_values = [word.partition("=")[2] for word in program.words if word.startswith("-")]
-    # A project that contains the temporary directory, as one in / does, cannot mean that no path there is shared.
     protected = [*projects, os.path.realpath(os.path.expanduser("~"))]
-    protected = [
-        path
-        for path in protected
-        if not any(is_beneath(directory, [path]) for directory in temporary - {"/tmp"} or temporary)
-    ]
     found = set()
-    for named in (*program.words, *flag_values, *program.env.values(), program.cwd):
-        if not os.path.isabs(named) or "\0" in named:
-            continue
+    for named in program.list_named_paths():
         path = os.path.realpath(named)
-        if not os.path.exists(path):
+        if not os.path.exists(path) or (named in program.new_paths and os.path.isfile(path)):
             path = os.path.dirname(path)
-        if (
-            is_beneath(path, temporary)
-            and path not in temporary
-            and not is_beneath(path, protected)
-            and os.path.exists(path)
-        ):
+        # The innermost directory decides, because a project may be in the temporary directory, or contain it.
+        around = [directory for directory in (*temporary, *protected) if is_beneath(path, [directory])]
+        if max(around, key=len, default="") in temporary and path not in temporary and os.path.exists(path):
             found.add(path)
     return sorted(found)
 

@@ -38,6 +38,7 @@ class Program(NamedTuple):
         shared: Absolute paths.
         inherits_all: Whether the process inherits the variables of this one, and not only those of toolchains.
         has_port_placeholder: Whether each `{port}` becomes a free port.
+        new_paths: The named paths that did not exist yet at `note_new_paths`.
     """
 
     command: Sequence[str] | None
@@ -51,6 +52,7 @@ class Program(NamedTuple):
     shared: Sequence[str] = ()
     inherits_all: bool = False
     has_port_placeholder: bool = False
+    new_paths: Sequence[str] = ()
 
     @property
     def is_as_written(self) -> bool:
@@ -60,6 +62,16 @@ class Program(NamedTuple):
     def words(self) -> Sequence[str]:
         """The words of a command line that come from the test."""
         return [*self.entrypoint, *self.cmd] if self.command is None else self.command
+
+    def list_named_paths(self) -> list[str]:
+        """Returns the absolute paths among the words, the values of flags and of `env`, and `cwd`."""
+        flag_values = [word.partition("=")[2] for word in self.words if word.startswith("-")]
+        texts = (*self.words, *flag_values, *self.env.values(), self.cwd)
+        return [text for text in texts if os.path.isabs(text) and "\0" not in text]
+
+    def note_new_paths(self) -> Program:
+        """Returns the program with `new_paths`, so that a later process can replace a file that the first has created."""
+        return self._replace(new_paths=[path for path in self.list_named_paths() if not os.path.exists(path)])
 
     def build_arguments(self, container: api.Container, variables: Mapping[str, str]) -> list[str]:
         """Returns the command line for a container with these variables. Raises ProgramError or RuntimeFailure."""

@@ -8,7 +8,7 @@ import re
 import shutil
 import sys
 import sysconfig
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import suppress
 from functools import cache
 from importlib.util import cache_from_source
@@ -107,15 +107,20 @@ def _make_cache(path: str) -> bool:
     return os.path.isdir(path)
 
 
-def prepare_caches(variables: Mapping[str, str]) -> list[str]:
-    """Returns the directories of the host in which toolchains with these variables keep what they have built or measured."""
+def prepare_caches(variables: Mapping[str, str], is_covered: Callable[[str], bool]) -> list[str]:
+    """Returns the directories of the host in which toolchains with these variables keep what they have built or measured.
+
+    It creates those that are missing, except where the container has a volume, as `is_covered` says.
+    """
     cache_home = _find_cache_home(variables)
     named = [variables[name] for name in _CACHE_VARIABLES if os.path.isabs(variables.get(name, ""))]
     for path in named:
-        _make_cache(path)
+        if not is_covered(path):
+            _make_cache(path)
     for name, tool in _CACHES.items():
-        if tool and not os.path.isdir(f"{cache_home}/{name}") and shutil.which(tool, path=variables.get("PATH")):
-            _make_cache(f"{cache_home}/{name}")
+        path = f"{cache_home}/{name}"
+        if tool and not os.path.isdir(path) and not is_covered(path) and shutil.which(tool, path=variables.get("PATH")):
+            _make_cache(path)
     go_path = variables.get("GOPATH", "").partition(os.pathsep)[0] or os.path.expanduser("~/go")
     paths = [*named, f"{go_path}/pkg", *(f"{cache_home}/{name}" for name in _CACHES)]
     return [

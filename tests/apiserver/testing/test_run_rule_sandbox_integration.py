@@ -83,6 +83,25 @@ def test_a_shared_directory_does_not_share_the_project_in_it(kube, project: Path
     assert (project / "work.py").exists() and (tmp_path / "x").exists()
 
 
+def test_a_project_that_has_the_temporary_directory_is_not_shared(kube, monkeypatch):
+    with tempfile.TemporaryDirectory(dir="/tmp") as project, monkeypatch.context() as patch:
+        paths = [Path(project, "src"), Path(project, "scratch/out")]
+        for path in paths:
+            path.mkdir(parents=True)
+        kube.pods().run([*shell("touch $0/x $1/x && echo done"), *paths])
+        patch.chdir(project)
+        patch.setattr(tempfile, "tempdir", f"{project}/scratch")
+        assert run_to_end(kube) == ["done"]
+        assert [os.listdir(path) for path in paths] == [[], ["x"]]
+
+
+def test_a_later_process_can_replace_the_file_that_the_first_has_created(kube, tmp_path: Path):
+    kube.pods().run([*shell("hostname >$0.new && mv $0.new $0 && echo done"), tmp_path / "state"])
+    for name in ("first", "second"):
+        assert run_to_end(kube, name=name) == ["done"]
+        assert (tmp_path / "state").read_text() == f"{name}\n"
+
+
 def test_the_temporary_directory_itself_is_never_shared(kube):
     with tempfile.NamedTemporaryFile(dir="/tmp") as kept:
         kube.pods().run([*shell(f"rm {kept.name} && touch $0 && echo done"), f"{kept.name}-new", "/tmp"])
@@ -204,6 +223,12 @@ def test_packages_without_bytecode_share_a_cache_for_it(kube, project: Path, tmp
     assert list((tmp_path / "cache").rglob("work.*.pyc")) and os.listdir(project) == ["work.py"]
 
 
+def test_a_cache_in_a_volume_is_not_created_on_the_host(kube, tmp_path: Path):
+    kube.pods().run(shell("mkdir $GOCACHE && echo done"), env={"GOCACHE": f"{tmp_path}/volume/go"})
+    assert run_to_end(kube, container(**at(tmp_path / "volume"))) == ["done"]
+    assert not (tmp_path / "volume/go").exists()
+
+
 def test_the_data_of_coverage_reaches_the_project(kube, project: Path, monkeypatch):
     monkeypatch.setenv("COVERAGE_FILE", ".coverage")
     kube.pods().run(shell("echo lines >$COVERAGE_FILE.host.1"))
@@ -301,6 +326,15 @@ def test_a_sidecar_holds_the_next_container_until_its_startup_probe_passes(kube)
     kube.exec("p", shell("echo started >/v/new; mv /v/new /v/up"), container="sidecar")
     kube.wait("pod/p", "Succeeded", timeout_s=WAIT_S)
     assert kube.logs("p") == "started\n"
+
+
+def test_a_probe_that_prints_a_timeout_has_failed(kube):
+    error = "context deadline exceeded (Client.Timeout exceeded while awaiting headers)"  # as Go's HTTP client words it
+    probe = {"exec": {"command": shell(f"echo '{error}'; exit 1")}, "failureThreshold": 1, "timeoutSeconds": 100}
+    kube.pods().run()
+    main = container(command=shell("trap exit TERM; sleep 600 & wait"), livenessProbe=probe | {"periodSeconds": 1})
+    run_to_end(kube, main)
+    assert any("failed liveness probe" in event["message"] for event in kube.list("events"))
 
 
 def test_containers_that_share_their_processes_see_each_other_until_one_exits(kube):

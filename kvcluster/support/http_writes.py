@@ -18,6 +18,8 @@ from weakref import WeakSet
 import aiohttp
 from aiohttp.connector import Connection
 
+from kvcluster.support.http_errors import describe_http_error
+
 _SAFE_METHODS = frozenset(("GET", "HEAD", "OPTIONS", "TRACE"))
 """The methods that change nothing (RFC 9110, section 9.2.1). Go's net/http retries the same ones."""
 
@@ -36,7 +38,7 @@ async def send_writes_once(
         if request.method in _SAFE_METHODS:
             raise
         # aiohttp retries after these two errors, but not after their base class.
-        raise aiohttp.ClientConnectionError(str(error)) from error
+        raise aiohttp.ClientConnectionError(describe_http_error(error)) from error
 
 
 class IdleCheckingConnector(aiohttp.BaseConnector):

@@ -184,3 +184,12 @@ def read_help(command: str) -> str:
 def test_commands_and_flags_exist(command: str, flag: str, monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setenv("COLUMNS", "200")
     assert (flag or "Usage: ") in read_help(command)
+
+
+def test_each_workflow_sets_up_the_python_of_the_project_before_it_installs_the_project():
+    """A runner's own Python is older than `requires-python` allows."""
+    recipes = [parts for page in PAGES if len(parts := page.read_text().split("run: pip install ./.kvcluster")) > 1]
+    assert len(recipes) >= 4
+    for parts in recipes:
+        for before in parts[:-1]:
+            assert "python-version-file: .kvcluster/.python-version" in before.rpartition("steps:")[2]

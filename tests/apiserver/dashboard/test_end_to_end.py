@@ -25,3 +25,14 @@ def test_the_dashboard_serves_its_page_and_the_objects_of_the_cluster(monkeypatc
             first = next(message for message in map(json.loads, lines) if "objects" in message)
     changed = {key for change in first["changes"] for key in change["objects"]}
     assert "Deployment/default/shop" in changed
+
+
+def test_the_dashboard_does_not_take_the_faults_of_the_test(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr("webbrowser.open", lambda url: True)
+    with LocalCluster(nodes=1) as kube:
+        url = kube.dashboard()
+        with (
+            kube.fail(500, resource="nodes", optional=True),
+            urlopen(f"{url}details?key=Node/node-0", timeout=WAIT_S) as details,
+        ):
+            assert ["Status", "Ready"] in json.load(details)["facts"]

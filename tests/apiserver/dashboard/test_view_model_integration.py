@@ -40,5 +40,5 @@ def test_a_crash_is_recent_on_a_manual_clock_however_late_the_dashboard_opens(ku
 
 def test_a_custom_resource_that_has_completed_is_not_called_ready():
     backup = {"apiVersion": "example.com/v1", "kind": "Backup", "metadata": {"name": "nightly"}}
-    assert describe_custom_resource({**backup, "status": {"phase": "Completed"}}) == ("Completed", True)
-    assert describe_custom_resource({**backup, "status": {"ready": True}}) == ("Ready", True)
+    assert describe_custom_resource({**backup, "status": {"phase": "Completed"}}, None) == ("Completed", True)
+    assert describe_custom_resource({**backup, "status": {"ready": True}}, None) == ("Ready", True)

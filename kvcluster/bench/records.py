@@ -117,7 +117,7 @@ def _read(wanted: Any, value: Any, path: str, *, is_strict: bool = False) -> Any
         _expect(value in arguments, f"one of {', '.join(map(str, arguments))}", value, path)
         return value
     if origin in (list, tuple):
-        if is_strict and not isinstance(value, list):
+        if is_strict and value is not None and not isinstance(value, list):
             raise RecordError(f"{path} must be a list, with a dash before each entry")
         _expect(isinstance(value, list), "a list", value, path)
         return origin(
@@ -202,5 +202,7 @@ def _annotations_of(dataclass: type) -> dict[str, Any]:
 
 
 def _expect(is_valid: bool, expected: str, value: Any, path: str) -> None:
+    if not is_valid and value is None:
+        raise RecordError(f"{path or 'the result'} is empty, but must be {expected}")
     if not is_valid:
         raise RecordError(f"{path or 'the result'} must be {expected}, not {value!r:.40}")

@@ -79,26 +79,40 @@ def check_call(
     if function.__name__ == "__init__":
         title = title or function.__qualname__.removesuffix(".__init__")
     title = title or f"{function.__name__}()"
+    signature = inspect.signature(function)
     for name in options:
         if name not in accepted:
             from difflib import get_close_matches  # noqa: PLC0415 - only invalid calls need it
 
             matches = get_close_matches(name, accepted, n=1)
             hint = f"did you mean {matches[0]!r}?" if matches else f"it has {', '.join(accepted) or 'none'}"
+            if name == "name":
+                hint = _suggest_reference(signature, (*arguments, options[name])) or hint
             raise TypeError(f"{title} has no argument {name!r}; {hint}") from None
-    signature = inspect.signature(function)
     try:
         signature.bind(*arguments, **options)
     except TypeError as error:
-        raise TypeError(f"{title}: {error}{_suggest_keywords(signature, arguments)}") from None
+        raise TypeError(f"{title}: {error}{_suggest_keywords(signature, accepted, arguments)}") from None
 
 
-def _suggest_keywords(signature: inspect.Signature, arguments: Sequence[object]) -> str:
-    """Returns the end of a message that lists the keyword-only arguments if there are too many positional ones, or else ""."""
+def _suggest_keywords(signature: inspect.Signature, accepted: Mapping[str, Any], arguments: Sequence[object]) -> str:
+    """Returns the end of a message that says what to write if there are too many positional arguments, or else ""."""
     try:
         signature.bind_partial(*arguments)
     except TypeError:
-        names = [name for name, parameter in signature.parameters.items() if parameter.kind is parameter.KEYWORD_ONLY]
-        if names:
+        if hint := _suggest_reference(signature, arguments):
+            return f"; {hint}"
+        positional = {
+            name for name, parameter in signature.parameters.items() if parameter.kind < parameter.KEYWORD_ONLY
+        }
+        if names := [name for name in accepted if name not in positional]:
             return f"; these arguments need their names: {', '.join(names)}"
+    return ""
+
+
+def _suggest_reference(signature: inspect.Signature, arguments: Sequence[object]) -> str:
+    """Returns a hint if a parameter `reference` got only a type, and a name follows it, as for kubectl; or else ""."""
+    for parameter, kind, name in zip(signature.parameters, arguments, arguments[1:], strict=False):
+        if parameter == "reference" and isinstance(kind, str) and isinstance(name, str) and "/" not in kind:
+            return f'write the type and the name as one argument: "{kind}/{name}"'
     return ""

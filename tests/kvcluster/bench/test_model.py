@@ -73,9 +73,11 @@ def plan_of(tmp_path: Path, text: str, url: str = "127.0.0.1:1") -> Plan:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("", "the file must be a mapping"),
+        ("", "the file is empty, but must be a mapping"),
         ("a: [", "not YAML"),
         ("watchers: [{name: a}]\nwatchers: [{name: b}]", 'line 2: key "watchers" already set'),
+        ("watchers:\n# - count: 1", "watchers is empty, but must be a list"),
+        ("watchers: [{prev_kv: }]", "watchers[0].prev_kv is empty, but must be"),
         ("watcher: []", "the file has the unknown key 'watcher'; did you mean watchers?"),
         ("watchers: [{}, {prevkv: true}]", "watchers[1] has the unknown key 'prevkv'; did you mean prev_kv?"),
         ("writers: [{x: 1}]", "the keys are part, rate, clients, "),

@@ -112,6 +112,7 @@ def test_json_has_lines_and_duplicate_keys():
         ("a: 1\nb: *hunter2", "line 2: unknown anchor"),
         ("a: &hunter2 1\n---\nb: *hunter2", "line 3: unknown anchor"),
         ("a:\n\tb: hunter2", "indent with spaces, not with tabs"),
+        ("```yaml\na: hunter2\n```", "remove the lines with three backticks"),
         ("a:\xa0hunter2\nb: 1", "has a no-break space"),
         ("a: [!hunter2, b]", "line 1: a string that starts with '!' needs quotes"),
         ("a: !!int hunter2", "line 1: cannot decode the value as a !!int"),

@@ -23,8 +23,9 @@ SUFFIXES = (".py", ".md", ".js", ".mjs", ".jsonl", ".toml", ".sh")
 NOT_OURS = {
     "Node.js", "test_site.py", "migrate.py", "nodes/SUBRESOURCE", "nodes/metrics", "nodes/node-0/fail",
     "doc/langdef.md", "mvcc/key_index.go", "requests.jsonl", "nodes/proxy", "tests/e2e",
+    "bench/0000000042", "bench/config/3004", "bench/services/042/0342",
 }  # fmt: skip
-"""Words that only look like our paths: the reader's files, placeholders, units, API paths and files of other projects."""
+"""Words that only look like our paths: the reader's files, placeholders, units, API paths, keys and files of other projects."""
 
 
 class Repository:

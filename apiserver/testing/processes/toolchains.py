@@ -131,7 +131,6 @@ def prepare_caches(variables: Mapping[str, str], is_covered: Callable[[str], boo
 def list_installations(variables: Mapping[str, str]) -> Iterator[str]:
     """Yields the paths that toolchains need to read, so that they stay visible even in a hidden entry of the home directory."""
     yield from (
-        os.path.expanduser("~/.config/uv"),
         sys.prefix,
         sys.base_prefix,
         *filter(os.path.isabs, sys.path),

@@ -184,6 +184,7 @@ def test_the_home_directory_has_tools_and_caches_but_no_tokens(kube, tmp_path: P
         ".cache/other/old",
         ".aws/credentials",
         ".cargo/credentials.toml",
+        ".config/uv/uv.toml",
     ):
         (home / name).parent.mkdir(parents=True)
         (home / name).write_text(f"{name}\n")
@@ -194,7 +195,10 @@ def test_the_home_directory_has_tools_and_caches_but_no_tokens(kube, tmp_path: P
     kube.wait("pod/p", "Ready", timeout_s=WAIT_S)
     (home / ".cache/huggingface").mkdir()
     (home / ".cache/huggingface/token").write_text("token")
-    script = "cd; cat .pyenv/* .aws/* .cargo/* .cache/huggingface/*; touch new .cache/go-build/new .cache/other/new && echo done"
+    script = (
+        "cd; cat .pyenv/* .aws/* .cargo/* .config/uv/* .cache/huggingface/*; "
+        "touch new .cache/go-build/new .cache/other/new && echo done"
+    )
     assert kube.exec("p", shell(script)).stdout.split() == [".pyenv/version", "done"]
     assert [str(path.relative_to(home)) for path in home.rglob("new")] == [".cache/go-build/new"]
 

@@ -176,7 +176,7 @@ class Changes:
             author = author_name(kind=change.kind, obj=change.object, **write) if write else ""
             if not write and change.new is None and 0 < first < change.revision:  # the deletion bypassed the API server
                 author = API_SERVER if change.kind == "Event" else ETCD_CLIENT  # events expire
-            attributed.append(change._replace(author=author, time_s=last_s))
+            attributed.append(change._replace(author=change.author or author, time_s=last_s))
         return attributed
 
     async def _query_authors(self, after: int) -> tuple[int, dict[str, Any]]:
@@ -197,6 +197,11 @@ class Changes:
         if new is None and is_behind(informer):
             # A new list lacks the object. Who deleted it, and when, is unknown; its revision is that of its last update.
             change = ObjectChange(kind, old, None, int(informer.resource_version or 0), time_s=unpatched.time())
+        elif old is None and is_behind(informer):
+            # A new list has the object at its last update, whose author need not be its creator.
+            manager = find_author(newest, "spec").get("manager")
+            creator = author_name(manager, kind, newest) if manager else ""
+            change = ObjectChange(kind, None, new, _revision_of(newest), creator)
         else:
             change = ObjectChange(kind, old, new, _revision_of(newest))
         self._buffer.append(change)

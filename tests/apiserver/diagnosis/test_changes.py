@@ -9,8 +9,10 @@ import pytest
 
 from apiserver import LocalCluster
 from apiserver.client import is_ready
+from apiserver.diagnosis.activity import describe_change
 from apiserver.diagnosis.changes import Changes, ObjectChange
 from tests.helpers.builders import pod
+from tests.helpers.waiting import WAIT_S
 
 RESOURCES = {"Pod": "pods", "ConfigMap": "configmaps", "Unknown": "example.com/v1/unknowns"}
 
@@ -46,3 +48,14 @@ async def test_a_late_subscriber_gets_the_recent_changes(kube: LocalCluster):
         await adding
         assert ends(received, "late")[0] == (False, True)
         assert ends(received, "stays") == ends(received, "goes") == []
+
+
+async def test_an_object_from_a_new_list_is_not_created_by_its_last_writer(kube: LocalCluster):
+    async with asyncio.timeout(WAIT_S), kube.client() as client, Changes(client, {"Pod": "pods"}) as changes:
+        await kube.aio.hold_events(resource="pods")
+        await kube.aio.apply(pod("missed"))
+        await kube.aio.wait("pod/missed", "Ready", timeout_s=WAIT_S)
+        await kube.aio.expire_watches(resource="pods")
+        (change,) = await anext(aiter(changes))
+    assert is_ready(change.new)
+    assert str(describe_change(change)) == "test creates pod/missed"

@@ -16,7 +16,7 @@ from kvcluster.support.errors import SimulationError
 from tests.apiserver.testing import replicas
 from tests.apiserver.testing.operator_pods import namespaces as namespaces
 from tests.helpers.builders import config_map, container, job, pod, pvc, service
-from tests.helpers.processes import find_binary, kubectl_command
+from tests.helpers.processes import find_binary, kubectl_command, poll_until
 from tests.helpers.waiting import WAIT_S
 
 pytestmark = pytest.mark.usefixtures("namespaces")
@@ -107,6 +107,16 @@ def test_a_timeout_names_the_last_error_of_the_program(kube):
 def test_the_report_names_a_denied_request(kube):
     assert run_pod(kube, KUBECTL_GET)["exitCode"] == 1
     assert "resources: [configmaps], verbs: [list]" in describe_processes(kube)
+
+
+@pytest.mark.parametrize("kind", ["readiness", "startup"])
+def test_the_report_names_a_probe_that_has_never_passed(kube, kind):
+    probe = {"exec": {"command": shell("echo no database; exit 1")}, "failureThreshold": 100, "timeoutSeconds": 100}
+    kube.pods().run()
+    kube.apply(pod(containers=[container(command=["sleep", "600"], **{f"{kind}Probe": probe})]))
+    line = f"The {kind} probe of the process of the container c in the pod default/p fails: no database"
+    poll_until(lambda: bool(backend_of(kube).operators.attached), "no process has started")
+    poll_until(lambda: line in describe_processes(kube), "the report does not name the probe")
 
 
 def test_the_clock_waits_for_each_run_of_a_cron_job_until_the_limit(kube, monkeypatch):

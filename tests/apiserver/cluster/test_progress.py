@@ -115,11 +115,14 @@ def test_ten_common_mistakes_have_the_same_reason_everywhere(kube: LocalCluster,
     lines = dict(line.split(": ", 1) for line in shown.stdout.splitlines())
     assert lines.pop("warning").startswith("validatingwebhookconfiguration/guard: dangling reference in service")
     findings = dict(re.findall(r"^not ready: (.*) \(.*\)\n    (.*)$", try_output.stdout, re.M))
-    assert lines.keys() == findings.keys() == REASONS.keys()
+    # `try` does not know the nodes of the user's cluster, so it only warns about these two.
+    needs = {"deployment/large": "nodes with more memory", "deployment/picky": "a node with the labels disk=ssd"}
+    assert dict(re.findall(r"^warning: (.*) \(.*\)\n    it needs (.*)$", try_output.stdout, re.M)) == needs
+    assert lines.keys() == REASONS.keys() and findings.keys() == REASONS.keys() - needs.keys()
     assert lines == read_dashboard(kube)
     for name, reason in REASONS.items():
         assert re.search(reason, lines[name])
-        assert re.search(reason, findings[name])
+        assert name in needs or re.search(reason, findings[name])
         reference, _, namespace = name.partition(" -n ")
         with pytest.raises(TimeoutError) as raised:
             kube.wait(reference, "Available", namespace=namespace or "default", timeout_s=0)

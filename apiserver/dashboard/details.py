@@ -27,10 +27,10 @@ from apiserver.client import (
     discover,
     is_finished,
     is_mirror,
+    path_of,
     resource_name,
     split_key,
 )
-from apiserver.client.resources import path_of
 from apiserver.dashboard.actions import DashboardAction, explain_scaling, find_component_actions, find_object_actions
 from apiserver.dashboard.components import COMPONENTS, MEMBER, NODE_COMPONENTS
 from apiserver.dashboard.kinds import explain_kind, qualify_kind

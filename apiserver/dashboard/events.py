@@ -177,6 +177,8 @@ def _find_problems(
     problems = [problem for due_s, problem in timed if due_s <= now_s]
     problems = logs.annotate([*problems, *find_crash_problems(model, problems)])
     down = health.store.get("down", [])
+    mirrors = {f"pod/etcd-{line.partition(' ')[0]} -n kube-system" for line in down}  # a member has a row of its own
+    problems = [problem for problem in problems if problem.name not in mirrors]
     fields = {
         "problems": summarize_problems(problems, diagnosis.unlisted, down),
         "problemsByNamespace": summarize_by_namespace(problems, diagnosis.unlisted, down),

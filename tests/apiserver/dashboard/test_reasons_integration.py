@@ -109,7 +109,7 @@ def test_the_timeline_names_the_dashboard_for_its_own_faults_only(page, kube):
 def test_a_member_that_has_exited_is_a_problem(page):
     follower = page.locator(".member.follower button").first.inner_text()
     act(page, follower, "Kill")
-    expect(problems(page).first).to_have_text(f"member/{follower}")
+    expect(problems(page)).to_have_text([f"member/{follower}"])
     act(page, follower, "Start")
     expect(problems(page)).to_have_count(0)
 

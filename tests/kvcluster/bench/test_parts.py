@@ -15,11 +15,15 @@ from kvcluster.bench import (
     GroupResult,
     Latency,
     LoadError,
+    Model,
+    Part,
     Plan,
     PlanError,
     RaftTerms,
     Result,
+    Span,
     Sweep,
+    Writers,
     read_model_file,
     run_plan,
     run_sweep,
@@ -283,3 +287,11 @@ async def test_a_run_notices_an_election_that_closes_no_connection():
         plan = Plan(workload="watch", endpoints=endpoints, put_total=10, warm_up_s=0, timeout_s=WAIT_S)
         result = await run_plan(replace(plan, scenarios=["leader-change"], streams=1))
     assert result.raft_terms.after > result.raft_terms.ready and metrics_of(result)["elections"] >= 1
+
+
+def test_the_parts_follow_each_other_in_the_numbers_of_the_keys():
+    model = Model(
+        parts={"services": Part(keys=30, prefixes=3), "config": Part(keys=2)}, writers=(Writers(part="config"),)
+    )
+    assert model.find_span(29).part == "services"
+    assert model.find_span(30) == Span("config", 30, model.parts["config"].data, 1, model.parts["config"].val_size)

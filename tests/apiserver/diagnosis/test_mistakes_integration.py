@@ -86,9 +86,13 @@ async def read_dashboard(cluster: LocalBackend) -> list[dict]:
 
 def test_each_mistake_has_the_same_reason_everywhere(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr("apiserver.dashboard.problems.MAX_ROWS", 2 * len(EXPECTED))
+    monkeypatch.setattr("apiserver.manifest_check.needs.MAX_ADDED_NODES", 0)  # so that `why` sees the pending pods
     manifests = [Manifest(file.name, obj) for file in FILES for obj in load_manifests(file)]
     with LocalCluster(nodes=2, time=VirtualClock("manual", START_S), seed=1, server=SERVER) as kube:
         findings = thread_of(kube).run(prepare_and_check, backend_of(kube), manifests)
+        # `try` only warns about what its own nodes lack.
+        needy = {finding.manifest.name for finding in findings if finding.message.startswith("it needs ")}
+        findings = [finding for finding in findings if finding.manifest.name not in needy]
         lines = kube.why().splitlines()
         rows = thread_of(kube).run(read_dashboard, backend_of(kube))
         for finding in findings:
@@ -98,7 +102,10 @@ def test_each_mistake_has_the_same_reason_everywhere(monkeypatch: pytest.MonkeyP
     assert len(EXPECTED) >= 30
     assert [each for each in EXPECTED if not any(matches(each, line) for line in lines)] == []
     assert [line for line in lines if not any(matches(each, line) for each in EXPECTED)] == []
-    assert sorted(map(format_finding, findings)) == sorted(lines)
+    assert sorted(map(format_finding, findings)) == sorted(
+        line for line in lines if line.partition(": ")[0] not in needy
+    )
+    assert len(needy) == 7
     assert sorted(each["text"] for row in rows for each in row["objects"]) == sorted(lines)
     shown = {each["name"]: (row["reason"], row["detail"], len(row["pods"])) for row in rows for each in row["objects"]}
     assert {name: shown[name] for name in DETAILS} == DETAILS

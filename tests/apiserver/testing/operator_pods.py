@@ -62,6 +62,7 @@ MANIFESTS = """
         - {name: settings, configMap: {name: settings}}
         - {name: scratch, emptyDir: {}}
         - {name: node, csi: {driver: example.com}}
+- {apiVersion: storage.k8s.io/v1, kind: CSIDriver, metadata: {name: example.com}, spec: {volumeLifecycleModes: [Ephemeral]}}
 """
 WEBHOOK = """
 apiVersion: admissionregistration.k8s.io/v1

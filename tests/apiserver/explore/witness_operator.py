@@ -36,11 +36,11 @@ def call(method: str, path: str, body: dict | None = None) -> dict:
     except OSError:
         API.close()
         raise OSError("no response") from None
-    result = json.load(response)
+    received = response.read()  # the body of a 429 is plain text
     if response.status >= 400:
         retry_after = response.getheader("Retry-After")
         raise OSError(f"status {response.status}" + (f", retry after {retry_after} s" if retry_after else ""))
-    return result
+    return json.loads(received)
 
 
 def is_first_time() -> bool:

@@ -130,7 +130,7 @@ def test_curves_are_published_as_a_picture(checkout: Path):
 
 def test_a_real_case_measures_each_row(capsys: pytest.CaptureFixture):
     assert main(["simulate", "--quick"]) == 0
-    assert len(re.findall(r"\| [\d.]+ s \|", capsys.readouterr().out)) == 3
+    assert len(re.findall(r"\| [\d.]+ s \|", capsys.readouterr().out)) == 5
 
 
 SUMS_IN_THREADS = """

@@ -105,7 +105,7 @@ async def test_a_webhook_on_a_node_is_reached_without_the_proxy(start, webhook, 
     webhook.word = "secrets"
     review = {"spec": {"user": "ada", "resourceAttributes": {"verb": "get", "resource": "pods"}}}
     _, review = await call(server, ADMIN_USER, "POST", "/apis/authorization.k8s.io/v1/subjectaccessreviews", review)
-    assert "127.0.0.1:1 " in review["status"]["evaluationError"]
+    assert "cannot connect to 127.0.0.1:1: " in review["status"]["evaluationError"]
     node = {"metadata": {"name": "a"}, "status": {"addresses": [{"type": "InternalIP", "address": "127.0.0.1"}]}}
     await call(server, ADMIN_USER, "POST", "/api/v1/nodes", node)
     await call(server, ADMIN_USER, "GET", "/api/v1/nodes")  # waits for the watch cache

@@ -2,7 +2,8 @@
 
     python tools/binaries kube-apiserver kube-controller-manager kube-scheduler     # needs micromamba, conda or pixi
 
-installs the upstream binaries. Their store is the in-memory etcd of the other benchmarks.
+installs the upstream binaries. The environment variable KUBERNETES_BIN names a directory with other ones, such as a newer
+release. Their store is the in-memory etcd of the other benchmarks.
 """
 
 from __future__ import annotations
@@ -36,7 +37,7 @@ from benchmarks.servers import (
 )
 from kvcluster.support.security.pki import issue_client, issue_serving, make_ca, write_pair
 
-SECURE_FLAGS = ("--tls", "--authorization-mode=Node,RBAC", "--kubernetes-version=1.34")
+SECURE_FLAGS = ("--tls", "--authorization-mode=Node,RBAC")
 """The flags with which our API server does the same work as the kube-apiserver of `kubernetes`."""
 OLDEST_ETCD = (3, 5, 13)
 """With an older etcd, kube-apiserver serves no watch-lists, and reads consistent lists from etcd instead of its cache."""
@@ -243,7 +244,17 @@ def kubernetes_version() -> str:
 
 
 def find_binary(binary: str) -> str:
-    """Returns the path of a binary in this virtual environment or on the PATH. Raises RuntimeError."""
+    """Returns the path of a binary of Kubernetes. Raises RuntimeError.
+
+    If $KUBERNETES_BIN is set, a server must be in that directory, so that no run mixes two releases. Otherwise, and for
+    kubectl, the binary is in this virtual environment or on the PATH.
+    """
+    directory = os.environ.get("KUBERNETES_BIN")
+    if directory and binary != "kubectl":
+        found = shutil.which(binary, path=Path(directory).absolute())
+        if found is None:
+            raise RuntimeError(f"{binary} is missing in {directory}, which KUBERNETES_BIN names")
+        return found
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ.get('PATH', '')}"
     found = shutil.which(binary, path=path)
     if found is None:

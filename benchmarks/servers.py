@@ -184,6 +184,14 @@ def etcd_binary() -> str:
     return binary
 
 
+def etcd_tool(name: str) -> str:
+    """Returns the etcdctl or etcdutl beside `etcd_binary()`, which is of the same release. Raises RuntimeError."""
+    path = Path(etcd_binary()).with_name(name)
+    if not path.exists():
+        raise RuntimeError(f"{path} is missing: {name} must be in the same directory as etcd")
+    return str(path)
+
+
 @cache
 def etcd_name() -> str:
     """Returns the name and version of `etcd_binary()`, such as "etcd 3.6.6"."""

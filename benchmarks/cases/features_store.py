@@ -16,10 +16,9 @@ from typing import Any
 import grpc
 
 from benchmarks.case import Case, Figures, Side
-from benchmarks.control_planes import find_binary
 from benchmarks.meters import cpu_s
 from benchmarks.operations import Connection, Timer, build_rows
-from benchmarks.servers import Server, disk_dir, etcd_name, python_with, start_store
+from benchmarks.servers import Server, disk_dir, etcd_name, etcd_tool, python_with, start_store
 from kvcluster import pb
 from kvcluster.client import DeleteOp, PutOp, RangeOp, RemoteClient, connect
 from kvcluster.client.admin import READWRITE
@@ -228,7 +227,7 @@ def measure_authentication(runner: asyncio.Runner, root: RemoteClient, timer: Ti
 
 def measure_snapshots(side: Side, server: Server) -> Figures:
     def run(program: str, *arguments: str) -> tuple[float, float]:
-        command = [find_binary(program)] if side.packages is None else [*python_with(side.packages), "-m", "kvcluster"]
+        command = [etcd_tool(program)] if side.packages is None else [*python_with(side.packages), "-m", "kvcluster"]
         output = subprocess.check_output([sys.executable, "-S", "-c", REPORT_USAGE, *command, "snapshot", *arguments])
         seconds, megabytes = map(float, output.split())
         return seconds * 1000, megabytes

@@ -15,9 +15,11 @@ import pytest
 from benchmarks.__main__ import main
 from benchmarks.case import ROOT, Case, Curve, Figures, Row, Side
 from benchmarks.cases import CASES, kubernetes, ordinary
+from benchmarks.control_planes import find_binary
 from benchmarks.meters import INSTRUCTIONS
 from benchmarks.phases import run_phases
 from benchmarks.report import build_page
+from benchmarks.servers import etcd_tool
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
 
@@ -249,3 +251,17 @@ def test_a_client_that_exits_early_gives_no_result():
     assert run_phases(client, ["first"], [os.getpid()])["first per_s"] == 20
     with pytest.raises(RuntimeError, match="the phase second failed"):
         run_phases(client, ["first", "second"], [os.getpid()])
+
+
+def test_the_peers_come_from_the_directories_that_the_variables_name(tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    for name in ("kube-apiserver", "etcd", "etcdctl"):
+        (tmp_path / name).touch(mode=0o755)
+    monkeypatch.setenv("KUBERNETES_BIN", str(tmp_path))
+    monkeypatch.setenv("ETCD", str(tmp_path / "etcd"))
+
+    assert find_binary("kube-apiserver") == str(tmp_path / "kube-apiserver")
+    assert etcd_tool("etcdctl") == str(tmp_path / "etcdctl")
+    with pytest.raises(RuntimeError, match=r"kube-scheduler is missing in .+, which KUBERNETES_BIN names"):
+        find_binary("kube-scheduler")
+    with pytest.raises(RuntimeError, match="etcdutl must be in the same directory as etcd"):
+        etcd_tool("etcdutl")

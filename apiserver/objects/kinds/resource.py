@@ -141,17 +141,25 @@ class HubConversion(NamedTuple):
     needs_no_conversion: Callable[[Object], bool] | None = None
 
 
-def field_reader(*path: str, default: str = "") -> Callable[[AnyObject], str]:
-    """Returns a function that reads a field as a string, for field selectors."""
+class FieldReader:
+    """Reads the field at `path` as a string, for field selectors. It looks at nothing else in the object."""
 
-    def read(obj: Any) -> str:
-        for step in path:
+    __slots__ = ("path", "_default")
+
+    def __init__(self, path: tuple[str, ...], default: str) -> None:
+        self.path = path
+        self._default = default
+
+    def __call__(self, obj: Any) -> str:
+        for step in self.path:
             obj = obj.get(step) if isinstance(obj, dict) else None
         if obj is None:
-            return default
+            return self._default
         return ("true" if obj else "false") if isinstance(obj, bool) else str(obj)
 
-    return read
+
+def field_reader(*path: str, default: str = "") -> FieldReader:
+    return FieldReader(path, default)
 
 
 METADATA_LABELS: Mapping[str, Callable[[Object], str]] = {

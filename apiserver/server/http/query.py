@@ -11,7 +11,7 @@ from functools import partial
 from typing import NamedTuple
 
 from apiserver.errors import Causes, StatusError, bad_request, invalid
-from apiserver.objects.kinds.resource import Resource
+from apiserver.objects.kinds.resource import FieldReader, Resource
 from apiserver.objects.meta import (
     IN,
     FieldSelector,
@@ -30,6 +30,7 @@ from apiserver.server.storage import (
     MAX_REVISION,
     NEWEST,
     Indexer,
+    NestedField,
     PageRequest,
     Stored,
     Term,
@@ -128,7 +129,7 @@ def _bind_field(resource: Resource, field: str) -> Callable[[Stored], str]:
     read = resource.selectable_fields[field]
     # The selectable fields of a custom resource have the defaults and the pruning of the requested version.
     needs_conversion = resource.is_custom and field in resource.field_labels
-    top_level_field = field.partition(".")[0]
+    nested = NestedField(*read.path) if isinstance(read, FieldReader) and len(read.path) == 2 else None
 
     def read_served(stored: Stored) -> str:
         return read(as_served(resource, stored).content)
@@ -136,7 +137,7 @@ def _bind_field(resource: Resource, field: str) -> Callable[[Stored], str]:
     def decode_value(stored: Stored) -> str:
         if needs_conversion:
             return stored.peek(read_served)
-        return read(stored.peek_content(top_level_field))
+        return read(stored.peek_content(nested))
 
     return lambda stored: stored.read_field(read, decode_value)
 

@@ -9,6 +9,7 @@ indexes          finds the objects and the recent changes that an equality selec
 initial_lists    the objects at the start, from which a watch cache is built on first use
 watches          dispatches events to the watches of clients
 stored           one stored object: its bytes and its revision
+partial_json     decodes only the parts of those bytes that a selector or an encoder needs
 pagination       pages of lists, shared chunks of encoded lists, and continue tokens
 interning        deduplicates equal subtrees of decoded objects
 lag              a view of the watch caches at an earlier revision, for fault injection
@@ -46,6 +47,7 @@ from apiserver.server.storage.pagination import (
     page_size_bytes,
     size_of,
 )
+from apiserver.server.storage.partial_json import NestedField
 from apiserver.server.storage.quorum import wait_for_lost_quorum, wait_for_quorum
 from apiserver.server.storage.related import DEFERRED_PREFIX, Replacement
 from apiserver.server.storage.store_watch import StoreWatch

@@ -7,7 +7,8 @@ import pytest
 
 from apiserver.objects.meta import Object
 from apiserver.server.storage import stored as stored_module
-from apiserver.server.storage.stored import MIN_SKIPPED_BYTES, Stored, decoding, encode_value, escape_like_go
+from apiserver.server.storage.partial_json import MIN_SKIPPED_BYTES
+from apiserver.server.storage.stored import Stored, decoding, encode_value, escape_like_go
 
 PADDING = "x" * MIN_SKIPPED_BYTES
 MANAGED_FIELDS = [{"manager": PADDING, "fieldsV1": {"f:spec": {}}}]

@@ -11,25 +11,6 @@ from apiserver.server.storage import Stored, encode_value
 from apiserver.server.storage.stored import FIELD_BYTES, MAX_KEPT_CHARS, MAX_KEPT_FIELDS, decoding
 
 
-@pytest.mark.parametrize("field", ["spec", "status"])
-@pytest.mark.parametrize(
-    ("layout", "decodes_metadata"),
-    [
-        ('{"metadata":{},"FIELD":{"a":"top"},"other":{}}', False),
-        ('{"metadata":{"b":1,"FIELD":{"a":"nested"}},"FIELD":{"a":"top"}}', False),
-        ('{"metadata":{},"FIELD":{"a":"top","FIELD":{"a":"nested"}}}', True),
-        ('{"FIELD":{"a":"top"},"metadata":{"b":1,"FIELD":{"a":"nested"}}}', True),
-        ('{"metadata":{},"FIELD":{"a":"top"},"other":[{"b":1,"FIELD":{"a":"nested"}}]}', True),
-        ('{"metadata": {}, "FIELD": {"a": "top"}}', True),
-    ],
-)
-def test_a_field_comes_from_the_top_level_wherever_it_is(layout: str, decodes_metadata: bool, field: str):
-    stored = Stored(b"key", layout.replace("FIELD", field).encode(), 1)
-    content = stored.peek_content(field)
-    assert content[field]["a"] == "top"
-    assert ("metadata" in content) == decodes_metadata
-
-
 @pytest.mark.parametrize(
     "query",
     [
@@ -75,28 +56,16 @@ def test_many_terms_on_a_value_that_is_not_kept_decode_the_object_once():
     assert decoding.total_bytes - before_bytes == len(value)
 
 
-class RecordsKeys(dict):
-    """An empty object that records which of its top-level fields were looked up."""
+def test_a_selector_decodes_a_small_part_of_a_pod():
+    pod = {"metadata": {"name": "p", "labels": {"app": "web"}}, "status": {"phase": "Running"}}
+    value = encode_value(pod | {"spec": {"containers": [{"name": f"c{number}"} for number in range(200)]}})
+    pods = catalog_of(DEFAULT_VERSION).builtin("", "v1", "pods")
+    selection = parse_selection(pods, "", "", {"fieldSelector": "status.phase!=Failed", "labelSelector": "app"})
+    before_bytes = decoding.total_bytes
+    assert selection.accepts(Stored(b"key", value, 1))
+    assert decoding.total_bytes - before_bytes < len(value) / 5
 
-    def __init__(self) -> None:
-        self.looked_up: set[str] = set()
 
-    def get(self, key, default=None):
-        self.looked_up.add(key)
-        return default
-
-
-@pytest.mark.pure  # compiled code does not call the method of a subclass of dict
-def test_a_selectable_field_of_the_spec_or_the_status_needs_nothing_else():
-    """Selectors decode only the end of an object for such a field."""
-    checked = set()
+def test_an_object_can_keep_all_of_its_selectable_fields():
     for resource in catalog_of(DEFAULT_VERSION).resources():
-        for field, read in resource.field_labels.items():
-            top_level_field = field.partition(".")[0]
-            if top_level_field in ("spec", "status"):
-                obj = RecordsKeys()
-                read(obj)
-                assert obj.looked_up == {top_level_field}, f"{resource.plural} {field}"
-                checked.add(field)
         assert len(resource.selectable_fields) <= MAX_KEPT_FIELDS
-    assert "status.podIPs" in checked

@@ -14,6 +14,7 @@ MAX_LINES = 20
 TIMEOUT_S = 5.0
 """The timeout of the request. The cluster may hang after a failure, and the report should not wait for it."""
 HEADING = "Only assumed, because simulated pods run nothing (--runtime cri runs real images):"
+TEST_HEADING = "Only assumed, because simulated pods run nothing (the rule `kube.pods(…).run()` runs your program):"
 REAL_NODES_HEADING = "Only assumed to work, because the nodes are not machines:"
 _PREDICATES = {
     Outcome.UNKNOWN: "has an unknown outcome, so the pod failed (see --assume-success)",
@@ -36,15 +37,15 @@ async def fetch_assumptions(client: Client) -> Assumptions:
         return Assumptions(gap=f"the record cannot be read: {reason}")
 
 
-def describe_assumptions(assumptions: Assumptions, *, max_lines: int | None = MAX_LINES) -> str:
+def describe_assumptions(assumptions: Assumptions, *, heading: str = HEADING, max_lines: int | None = MAX_LINES) -> str:
     """Returns a heading and a line for each assumption, without a final newline; "" if nothing was assumed.
 
     Args:
         assumptions: The content of a record.
+        heading: The first line for simulated nodes. The default advises a flag of the commands.
         max_lines: How many assumptions to list, those about pods that run to completion first. None lists all.
     """
     listed = sorted(assumptions.pods, key=_rank)[:max_lines]
-    heading = HEADING
     lines = []
     for assumption in listed:
         subject = f"pod {assumption.namespace}/{assumptions.pods[assumption]}, container {assumption.container}"

@@ -7,6 +7,7 @@ kube_async      AsyncKubeCluster: the same for coroutines
 local           LocalCluster: the fake cluster, which adds fault injection, virtual time and simulated nodes
 local_async     AsyncLocalCluster: the same for coroutines
 method_marks    how a method tells `explore` its effect, and keeps the test API from serving it
+guesses         what to write instead of the names that new users guess
 states          the states that `wait` accepts
 handles/        what the methods return: nodes, devices, selections of pods and the request log
 

@@ -23,6 +23,7 @@ from typing import Any, Self, overload
 from apiserver.client import Client, Manifests, Object, PatchType
 from apiserver.testing.client_env.env_blocks import EnvBlock
 from apiserver.testing.commands.objects import MaybeNone, Patch
+from apiserver.testing.guesses import CLUSTER_GUESSES
 from apiserver.testing.kube_async import AsyncKubeCluster
 from apiserver.testing.manifests.webhooks import WebhookEndpoint
 from apiserver.testing.states import Until
@@ -30,10 +31,11 @@ from kvcluster.harness.callers import BlockingCaller
 from kvcluster.harness.faults.checks import Checks
 from kvcluster.harness.reprs import format_repr
 from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.configuration.guesses import ExplainsGuesses
 from kvcluster.virtual_time.wait_limits import WAIT_S
 
 
-class KubeCluster(ABC):
+class KubeCluster(ExplainsGuesses, ABC):
     """What a test can do with any cluster: the fake one, or a namespace of a real one (`pytest --kvcluster-kubeconfig=FILE`).
 
     Use this abstract class in the annotations of tests, fixtures and helpers that must work on both kinds of cluster. A type
@@ -54,6 +56,8 @@ class KubeCluster(ABC):
         with LocalCluster() as kube:
             deploy(kube)
     """
+
+    _guesses = CLUSTER_GUESSES
 
     _caller: BlockingCaller
     _checks: Checks

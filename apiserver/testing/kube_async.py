@@ -16,6 +16,7 @@ from apiserver.client import Client, Manifests, Object, PatchType
 from apiserver.testing.backend import Backend
 from apiserver.testing.client_env.env_blocks import AsyncAccountBlock, ClientEnvironment, EnvBlock
 from apiserver.testing.commands.objects import MaybeNone, Patch
+from apiserver.testing.guesses import CLUSTER_GUESSES
 from apiserver.testing.manifests.webhooks import WebhookEndpoint
 from apiserver.testing.method_marks import Effect, has_effect, in_process_only
 from apiserver.testing.states import Until
@@ -23,10 +24,11 @@ from kvcluster.harness.callers import AsyncCaller, in_cluster_loop, must_be_awai
 from kvcluster.harness.faults.checks import Checks
 from kvcluster.harness.reprs import format_repr
 from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.configuration.guesses import ExplainsGuesses
 from kvcluster.virtual_time.wait_limits import WAIT_S
 
 
-class AsyncKubeCluster(ABC):
+class AsyncKubeCluster(ExplainsGuesses, ABC):
     """The asynchronous form of `KubeCluster`: what a coroutine can do with the fake cluster and with a real one.
 
     `kube.aio` is an instance, and so is each `AsyncLocalCluster`. Use this abstract class in the annotations of coroutines that
@@ -42,6 +44,8 @@ class AsyncKubeCluster(ABC):
         async with LocalCluster() as kube:
             await deploy(kube.aio)
     """
+
+    _guesses = CLUSTER_GUESSES
 
     _caller: AsyncCaller
     _checks: Checks

@@ -6,11 +6,12 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 
 from kvcluster.cluster.status.members import MemberStatus
+from kvcluster.support.configuration.guesses import ExplainsGuesses
 
 ROLES = ("leader", "follower")
 
 
-class AnyMemberHandle(ABC):
+class AnyMemberHandle(ExplainsGuesses, ABC):
     """The base of all handles that `member` returns. Two handles are equal if they mean the same member of one cluster."""
 
     @abstractmethod

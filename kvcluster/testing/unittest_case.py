@@ -139,7 +139,7 @@ class ClusterTestCase(unittest.TestCase):
             checks.begin_test()
         with self.__excusing():
             yield
-            if failure := judge_test(self.__checks, self.__checks):
+            if failure := judge_test(self.__checks, self.__checks, getattr(self, self.__method_name, None)):
                 self.fail(failure)
 
 

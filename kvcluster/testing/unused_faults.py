@@ -75,7 +75,8 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
             with suppress(AttributeError):  # a frozen dataclass takes no note
                 error.add_note(f"Besides, {ignored}")
         raise
-    if failure := _explain_markers(item) or judge_test(_list_checks(item), item.stash.get(CHECKS, [])):
+    test = getattr(item, "function", None)
+    if failure := _explain_markers(item) or judge_test(_list_checks(item), item.stash.get(CHECKS, []), test):
         pytest.fail(failure, pytrace=False)  # no line of the test has raised it
 
 

@@ -10,9 +10,11 @@ from inspect import isawaitable
 from typing import TYPE_CHECKING
 
 from apiserver.nodes.simulated import Devices
+from apiserver.testing.guesses import NODE_GUESSES
 from apiserver.testing.handles.lookup import Lookup
 from kvcluster.harness.callers import AsyncCaller, BlockingCaller, in_cluster_loop
 from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.configuration.guesses import ExplainsGuesses
 from kvcluster.virtual_time.wait_limits import WAIT_S
 
 if TYPE_CHECKING:
@@ -150,7 +152,7 @@ class Device:
 # -- nodes --------------------------------------------------------------------------------------------------------------
 
 
-class AsyncNode:
+class AsyncNode(ExplainsGuesses):
     """The asynchronous form of `Node`, as returned by `node` and `add_node` of an `AsyncLocalCluster`.
 
     Example:
@@ -158,6 +160,8 @@ class AsyncNode:
         async with AsyncLocalCluster() as cluster:
             await cluster.node("node-0").fail()
     """
+
+    _guesses = NODE_GUESSES
 
     def __init__(
         self,
@@ -231,7 +235,7 @@ class AsyncNode:
         await self._node.get().set_devices(devices)
 
 
-class Node:
+class Node(ExplainsGuesses):
     """A node, as returned by `kube.node` and `kube.add_node`.
 
     Use it to test node failure and maintenance. On a real node, `pressure`, `reboot` and the methods for devices raise
@@ -244,6 +248,8 @@ class Node:
         kube.advance(minutes=1)  # the node lifecycle controller marks it NotReady
         node.recover()
     """
+
+    _guesses = NODE_GUESSES
 
     def __init__(self, caller: BlockingCaller, node: AsyncNode) -> None:
         self._caller = caller

@@ -11,10 +11,12 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping, Se
 from typing import TYPE_CHECKING, TextIO
 
 from apiserver.client import Object
+from apiserver.testing.guesses import PODS_GUESSES
 from apiserver.testing.handles.lookup import Lookup
 from kvcluster.harness.callers import AsyncCaller, BlockingCaller, in_cluster_loop
 from kvcluster.harness.faults.handles import AsyncRuleHandle, RuleHandle
 from kvcluster.support.configuration.argument_types import checked
+from kvcluster.support.configuration.guesses import ExplainsGuesses
 
 if TYPE_CHECKING:
     from apiserver.nodes.simulated import PodRule, PodSelection
@@ -59,7 +61,7 @@ class Rule(RuleHandle):
     """
 
 
-class AsyncPods:
+class AsyncPods(ExplainsGuesses):
     """The asynchronous form of `Pods`, as returned by `pods` of an `AsyncLocalCluster`.
 
     Example:
@@ -68,6 +70,8 @@ class AsyncPods:
             rule = await cluster.pods("app=web").crash_loop(optional=True)
             await rule.end()
     """
+
+    _guesses = PODS_GUESSES
 
     def __init__(
         self, caller: AsyncCaller, find_pods: Callable[[], PodSelection], flush_logs: Callable[[], Awaitable[None]]
@@ -252,7 +256,7 @@ class AsyncPods:
         await self._flush_logs()
 
 
-class Pods:
+class Pods(ExplainsGuesses):
     """A selection of existing and future simulated pods, as returned by `kube.pods`.
 
     Use it to script how the pods behave: they can start slowly, crash, run out of memory, and so on. Each method
@@ -270,6 +274,8 @@ class Pods:
         with kube.pods("app=web").crash_loop(exit_code=3, optional=True):
             kube.advance(minutes=2)
     """
+
+    _guesses = PODS_GUESSES
 
     def __init__(self, caller: BlockingCaller, pods: AsyncPods) -> None:
         self._caller = caller

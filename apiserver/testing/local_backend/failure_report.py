@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 
-from apiserver.diagnosis.assumptions import describe_assumptions
+from apiserver.diagnosis.assumptions import TEST_HEADING, describe_assumptions
 from apiserver.diagnosis.health import GRACE_S
 from apiserver.diagnosis.report import Finding
 from apiserver.diagnosis.verdicts import Problem
@@ -55,7 +55,7 @@ async def describe_failure(cluster: LocalBackend, failure: Failure, *, was_env_u
         unready = [finding.name if isinstance(finding, Problem) else finding for finding in unready]
     parts.append(describe_unready(unready, failure, () if evidence is None else evidence.hidden_values))
     parts.append(cluster.reports.describe_seen_states())
-    parts.append(describe_assumptions(cluster.reports.read_assumptions().without_plain_servers()))
+    parts.append(describe_assumptions(cluster.reports.read_assumptions().without_plain_servers(), heading=TEST_HEADING))
     if (injector := cluster.planes.current.builtin.fault_injector) is not None:
         parts.append(describe_requests(injector.requests, failure))
     if evidence is not None:  # otherwise the store is down, and the values of Secrets are unknown

@@ -15,6 +15,7 @@ from kvcluster.harness.callers import BlockingCaller, ThreadCaller
 from kvcluster.harness.faults.checks import Checks
 from kvcluster.harness.faults.ledger import Ledger
 from kvcluster.support.concurrency.loop_thread import LoopThread
+from kvcluster.support.configuration.guesses import raise_missing_attribute
 
 
 class AsyncRealCluster(AsyncKubeCluster):
@@ -63,7 +64,7 @@ def _find_substitute(cluster: RealCluster | AsyncRealCluster, name: str, fake_cl
     """Returns a function that skips the test, in place of a method of the fake cluster. Raises AttributeError otherwise."""
     member = None if name.startswith("_") else getattr(fake_class, name, None)
     if member is None:
-        raise AttributeError(f"{type(cluster).__name__!r} object has no attribute {name!r}", name=name, obj=cluster)
+        raise_missing_attribute(cluster, name)
 
     def skip(*_: object, **__: object) -> NoReturn:
         cluster._namespace.scope.skip(format_skip_reason(f"kube.{name}"))

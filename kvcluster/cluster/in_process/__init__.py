@@ -2,6 +2,7 @@
 
 aio               AsyncCluster
 sync              Cluster: its blocking form, which runs an AsyncCluster in a background thread
+guesses           what to write instead of the names that new users guess
 handles           the request log, as both classes return it
 member_handles    one member, as `member` of both classes returns it
 members           the members: one driver each

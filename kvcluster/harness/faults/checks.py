@@ -5,6 +5,7 @@ kvcluster/testing/unused_faults.py has the pytest hooks that use it, and unittes
 
 from __future__ import annotations
 
+import inspect
 import os
 import warnings
 from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
@@ -17,6 +18,7 @@ from kvcluster.support.concurrency.failed_checks import FailedChecks
 from kvcluster.support.concurrency.lifecycle import Lifecycle
 from kvcluster.support.concurrency.loop_thread import LoopThread
 from kvcluster.support.concurrency.unstarted_calls import UnstartedCalls
+from kvcluster.support.concurrency.user_code import find_user_level
 from kvcluster.support.errors import SimulationError, UnusedFaultError
 
 MAX_UNUSED_NOTES = 2
@@ -152,14 +154,17 @@ class Checks:
             return ""
         return self.thread.run(partial(self._describe, failure))
 
-    def issue_warnings(self) -> None:
-        """Issues the warnings for a test that has passed."""
+    def issue_warnings(self, test: object = None) -> None:
+        """Issues the warnings for a test that has passed. They name the function `test`, or else the user's line."""
         if self._ledger.may_warn and self.thread is not None and self.thread.is_running:
             self.thread.run(self._ledger.wait_for_matches)
         pending: list[Warning] = []
         self._run_in_loop(lambda: pending.extend(self._take_all_warnings()))
         for warning in pending:
-            warnings.warn(warning, stacklevel=1)
+            if inspect.isroutine(test) and (code := getattr(inspect.unwrap(test), "__code__", None)):
+                warnings.warn_explicit(warning, type(warning), code.co_filename, code.co_firstlineno, test.__module__)
+            else:
+                warnings.warn(warning, stacklevel=find_user_level())
 
     def _take_all_warnings(self) -> list[Warning]:
         return [*self._ledger.take_warnings(), *self._take_warnings()]
@@ -233,12 +238,13 @@ class Checks:
             self.issue_warnings()
 
 
-def judge_test(used: Sequence[Checks], owned: Sequence[Checks]) -> str:
+def judge_test(used: Sequence[Checks], owned: Sequence[Checks], test: object) -> str:
     """Returns why a test fails although its body has passed. If it does not, issues its warnings and returns "".
 
     Args:
         used: The checks of all clusters of the test.
         owned: Those of the clusters whose faults end with the test.
+        test: The test's function, which the warnings name; None if it has none, like a doctest.
 
     Raises:
         AssertionError: A check has failed in a callback, or a callback has a bug.
@@ -262,7 +268,7 @@ def judge_test(used: Sequence[Checks], owned: Sequence[Checks]) -> str:
 
     if not messages:
         for checks in used:
-            checks.issue_warnings()
+            checks.issue_warnings(test)
     return "\n".join(messages)
 
 

@@ -19,7 +19,7 @@ from pathlib import Path
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin, get_type_hints, is_typeddict
 
-from kvcluster.support.configuration.arguments import check_call, find_type_parameters
+from kvcluster.support.configuration.arguments import check_call, explain_misplaced_string, find_type_parameters
 
 PLAIN_TYPES = (str, bytes, int, float, NoneType, dict, list, tuple)
 """The types whose checks are remembered. Others are not, because each mock has a class of its own."""
@@ -76,7 +76,13 @@ def check_types(function: Callable[..., object], arguments: Sequence[object], op
     names = parameters.positional
     for name, value in (*zip(names, arguments, strict=False), *options.items()):
         if (name, type(value)) not in parameters.accepted:
-            parameters.check(name, value)
+            try:
+                parameters.check(name, value)
+            except TypeError as error:
+                is_misplaced = isinstance(value, str) and name not in options
+                raise TypeError(
+                    f"{error}{explain_misplaced_string(function, arguments) if is_misplaced else ''}"
+                ) from None
     if parameters.variadic:
         for value in arguments[len(names) :]:
             parameters.check(parameters.variadic, value)

@@ -12,6 +12,7 @@ from __future__ import annotations
 import functools
 import inspect
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any, Concatenate, get_args, get_type_hints
 
@@ -93,6 +94,18 @@ def check_call(
         signature.bind(*arguments, **options)
     except TypeError as error:
         raise TypeError(f"{title}: {error}{_suggest_keywords(signature, accepted, arguments)}") from None
+
+
+def explain_misplaced_string(function: Callable[..., object], arguments: Sequence[object]) -> str:
+    """Returns the end of a message about a positional string of the wrong type, if it may be a name or a filter; or else ""."""
+    signature = inspect.signature(function)
+    if hint := _suggest_reference(signature, arguments):
+        return f"; {hint}"
+    if any(parameter.kind is parameter.VAR_KEYWORD for parameter in signature.parameters.values()):
+        with suppress(NameError, TypeError, ValueError):  # as in `check_call`
+            names = [f"{name}=" for name in list_arguments(function) if name not in signature.parameters]
+            return f"; these arguments need their names: {', '.join(names)}"
+    return ""
 
 
 def _suggest_keywords(signature: inspect.Signature, accepted: Mapping[str, Any], arguments: Sequence[object]) -> str:

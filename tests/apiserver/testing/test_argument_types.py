@@ -34,7 +34,7 @@ MISTAKES = {
     "ProcessCluster(serve_args='--debug')": "serve_args '--debug': expected a list",
     "ProcessCluster(client_urls=['http://a'])": "client_urls[0] 'http://a': expected a list",
     "kube.kubeconfig('alice', groups='admins')": "groups 'admins': expected a list",
-    "kube.advance(True)": "seconds True: expected a number",
+    "kube.advance(True)": "seconds True: expected a number or timedelta",
     "kube.get('pod/web', namespace=7)": "namespace 7: expected a string",
     "kube.list('pods', label_selector={'app': 'web'})": "label_selector {'app': 'web'}: expected a string or None",
     "kube.fail(name=b'web')": "name b'web': expected a string",
@@ -42,7 +42,8 @@ MISTAKES = {
     "kube.hold_events(after={'nth': True})": "after['nth'] True: expected a whole number",
     "kube.requests.count(verb=['get'])": "verb ['get']: expected a string",
     "etcd.put('a', 1)": "value 1: expected a string or bytes",
-    "etcd.delay('m0')": "seconds 'm0': expected a number",
+    "etcd.delay('m0')": "seconds 'm0': expected a number; these arguments need their names: "
+    "method=, prefix=, member=, client=, user=, optional=, nth=, times=, probability=",
     "etcd.member(0).delay('1')": "seconds '1': expected a number",
     "etcd.expire(True)": "lease True: expected a whole number or a string or bytes",
     "etcd.partition(b'm0')": "groups b'm0': expected a whole number or a string or AnyMemberHandle or a list",

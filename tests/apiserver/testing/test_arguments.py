@@ -72,22 +72,6 @@ def test_a_wrong_name_of_an_argument_gets_the_right_one() -> None:
         )
 
 
-def test_a_guess_from_kubectl_is_told_what_to_write() -> None:
-    with LocalCluster(nodes=0) as kube:
-        for guess in (
-            lambda: kube.get("deployment", "web"),
-            lambda: kube.get("deployment", name="web"),
-            lambda: kube.delete("deployment", "web"),
-            lambda: kube.wait("deployment", "web", "Available"),
-        ):
-            with pytest.raises(TypeError, match='as one argument: "deployment/web"'):
-                guess()
-        with pytest.raises(TypeError, match="need their names: namespace"):
-            kube.get("deployment/web", "shop")
-        with pytest.raises(TypeError, match=r"need their names: .*resource"):
-            kube.expire_watches("configmaps")
-
-
 async def test_the_methods_for_coroutines_have_the_same_arguments() -> None:
     async with LocalCluster(nodes=0) as kube:
         with await kube.aio.fail(503, verb="list", times=1, optional=True) as fault:

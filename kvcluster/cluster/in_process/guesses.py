@@ -1,0 +1,15 @@
+"""What to write instead of the names that new users guess for `etcd`."""
+
+from __future__ import annotations
+
+_CLIENT = "connect a client to `url`, such as `kvcluster.client.sync.connect(etcd.url)`"
+GUESSES = {
+    "client": f"{_CLIENT}; `aio.client()` returns an asyncio client",
+    "watch lease grant lock txn transaction range": f"the cluster has only put, get, keys and delete; {_CLIENT}",
+    "endpoint endpoints address": "`url` is the address of one member, and `urls` has those of all",
+    "members": "`status()` lists the members, and `member(0)` returns a handle",
+    "kill pause resume restart": 'that is a method of a member, such as `member("leader")` or `member(0)`',
+    "set write": "use `put`",
+    "get_prefix list": "`keys(prefix)` lists the keys with a prefix",
+    "time clock sleep": "`now_s()` returns the time, and `advance` moves it",
+}

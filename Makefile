@@ -36,7 +36,7 @@ unexport PYTHONDONTWRITEBYTECODE
 .NOTPARALLEL:
 
 # Every target is in one of these groups. `make help` shows them in this order.
-DAILY_TARGETS := up test integration lint docs
+DAILY_TARGETS := up check test integration lint docs
 TEST_TARGETS := slow third-party test-core test-fast real-images repeat
 SEARCH_TARGETS := sim torture fuzz mutants
 COMPARE_TARGETS := differential decisions conformance bench
@@ -93,7 +93,7 @@ $(TEST_STAMP): $(PROJECT_STAMP) $(BINARIES)
 $(INTEGRATION_STAMP): $(TEST_STAMP)
 	@echo 'Installing Helm, Playwright, Dask and other tools of the integration tests into $(VENV). This happens once.'
 	@$(BIN)/python tools/install_libraries.py integration
-	@$(BIN)/python tools/binaries helm || test -z "$$STRICT_INSTALL"  # or its tests are skipped
+	@$(BIN)/python tools/binaries helm actionlint || test -z "$$STRICT_INSTALL"  # or their tests are skipped
 	@$(CHECK_NODE) && npm install --silent --no-fund --no-audit --fetch-retries=1 --fetch-retry-mintimeout=1000 --fetch-timeout=30000 --prefix $(VENV)/node $(NODE_CLIENT) \
 	  || echo 'no $(NODE_CLIENT): its tests will be skipped'
 	@python3.14 -m venv --clear --without-pip $(VENV)/cel \
@@ -168,6 +168,15 @@ explore-recordings: $(INTEGRATION_STAMP)  ## Record the explorations that tests 
 
 load-recordings: $(TEST_STAMP)  ## Record the clients of `apiserver load` that `make test` replays (ARGS='waits' for one)
 	$(BIN)/python -m tests.apiserver.load.recordings $(ARGS)
+
+BASE ?= HEAD
+CHANGED = $(wildcard $(filter %.py,$(shell git diff --name-only $(BASE); git ls-files --others --exclude-standard)))
+CHANGED_SOURCE = $(filter apiserver/% kvcluster/% benchmarks/%,$(CHANGED))
+
+check: $(LINT_STAMP)  ## Check the style and the types of only the Python files that differ from HEAD, or from BASE=main
+	$(if $(CHANGED),$(BIN)/ruff check --force-exclude $(CHANGED),@echo 'No Python file differs from $(BASE).')
+	$(if $(CHANGED),$(BIN)/ruff format --force-exclude --check $(CHANGED))
+	$(if $(CHANGED_SOURCE),$(BIN)/mypy --follow-imports=silent $(CHANGED_SOURCE))
 
 lint: $(LINT_STAMP) docs lint-javascript  ## Check style, types, layers, the public API and the documentation
 	$(BIN)/ruff check .

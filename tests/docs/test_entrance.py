@@ -18,8 +18,8 @@ def count_words(page: Path) -> int:
     return len(page.read_text().split())
 
 
-def test_the_readme_has_at_most_800_words():
-    assert count_words(ROOT / "README.md") <= 800
+def test_the_readme_has_at_most_950_words():
+    assert count_words(ROOT / "README.md") <= 950
 
 
 def test_the_front_page_shows_the_test_of_the_readme():

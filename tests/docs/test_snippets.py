@@ -6,13 +6,16 @@ import functools
 import io
 import os
 import re
+import shutil
 import subprocess
 import sys
+import tomllib
 from contextlib import redirect_stdout, suppress
 from pathlib import Path
 
 import pytest
 import yaml
+from packaging.specifiers import SpecifierSet
 
 from apiserver.cli.app import app as apiserver_app
 from kvcluster.cli.app import app as kvcluster_app
@@ -193,3 +196,16 @@ def test_each_workflow_sets_up_the_python_of_the_project_before_it_installs_the_
     for parts in recipes:
         for before in parts[:-1]:
             assert "python-version-file: .kvcluster/.python-version" in before.rpartition("steps:")[2]
+    required = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["requires-python"]
+    assert (ROOT / ".python-version").read_text().strip() in SpecifierSet(required)
+
+
+@pytest.mark.integration
+@pytest.mark.skipif(not shutil.which("actionlint"), reason="actionlint is missing: python tools/binaries actionlint")
+def test_actionlint_accepts_each_workflow():
+    blocks = [block for page in PAGES for block in re.findall(r"^```yaml.*?\n(.*?)^```", page.read_text(), re.M | re.S)]
+    workflows = [block for block in blocks if "runs-on:" in block]
+    assert len(workflows) >= 3
+    for workflow in workflows:
+        run = subprocess.run(["actionlint", "-"], input=workflow, capture_output=True, text=True, timeout=WAIT_S)
+        assert run.returncode == 0, run.stdout + run.stderr

@@ -1,6 +1,6 @@
 """What the containers of the rule `run` and of operators cost a test. The figures are wall times, because a test waits for them.
 
-Each scenario gives the rule a command of the test's own, so that an earlier commit can run it too.
+Most scenarios give the rule a command of the test's own, so that an earlier commit can run them too.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ for line in call("GET", "/configmaps?watch=true&labelSelector=site"):
     call("PATCH", f"/secrets/{name}?fieldManager=operator", json.dumps(secret).encode()).close()
 """
 TEST = """
-import json, sys, time
+import inspect, json, pathlib, sys, tempfile, time
 from apiserver import LocalCluster
 
 operator, pods, is_quick = [sys.executable, "-I", "-S", "-c", sys.argv[1]], int(sys.argv[2]), sys.argv[2] == "1"
@@ -91,6 +91,21 @@ for scenario in (run_operator, start_pods, roll_out, run_operator, explore):  # 
         began_s = time.perf_counter()
         scenario(kube)
         figures[scenario.__name__] = (time.perf_counter() - began_s) * 1e3
+
+def run_as_written(kube, directory, count):
+    kube.pods(image="app:*").run(files={"/app": directory}, cwd="/app")
+    probe = {"exec": {"command": ["test", "-f", f"/app/{count - 1}"]}, "periodSeconds": 1}
+    kube.apply(deployment("web", min(pods, 3), command=["sleep", "600"], readinessProbe=probe))
+    wait_for_rollout(kube, min(pods, 3))
+
+if "image" in inspect.signature(LocalCluster.pods).parameters:  # the commit of `--before` may lack it
+    for name, count in {"one_file": 1, "many_files": 5 if is_quick else 5000}.items():
+        with tempfile.TemporaryDirectory() as directory, LocalCluster() as kube:
+            for number in range(count):
+                pathlib.Path(directory, str(number)).write_bytes(bytes(2000))
+            began_s = time.perf_counter()
+            run_as_written(kube, directory, count)
+            figures[name] = (time.perf_counter() - began_s) * 1e3
 print(json.dumps(figures))
 """
 
@@ -109,6 +124,8 @@ CASE = Case(
     rows=[
         Row("start_pods", "50 pods of the rule `run`, until their programs run", "ms"),
         Row("roll_out", "the start and a rollout of 3 pods with three exec probes and a hook", "ms"),
+        Row("one_file", "3 pods as written, with one file in `files=`, until an exec probe finds it", "ms"),
+        Row("many_files", "the same with 5,000 files", "ms"),
         Row("run_operator", "a test with `run_operator`", "ms"),
         Row("explore", "an exploration of that operator", "ms"),
     ],

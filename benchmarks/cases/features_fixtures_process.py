@@ -5,13 +5,16 @@ python features_fixtures_process.py SIZE...
 
 from __future__ import annotations
 
+import asyncio
 import gc
+import inspect
 import json
 import sys
 import time
 import urllib.request
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
+from urllib.parse import urlencode
 
 from apiserver import LocalCluster
 from kvcluster import Cluster
@@ -20,6 +23,17 @@ TIMEOUT_S = 600
 KEYS_PER_OBJECT = 10
 LABELS = {"app": "web"}
 POD_SPEC = {"containers": [{"name": "main", "image": "nginx"}]}
+READER = """
+apiVersion: v1
+kind: ServiceAccount
+metadata: {name: reader}
+---
+apiVersion: rbac.authorization.k8s.io/v1
+kind: RoleBinding
+metadata: {name: reader}
+roleRef: {apiGroup: rbac.authorization.k8s.io, kind: ClusterRole, name: view}
+subjects: [{kind: ServiceAccount, name: reader}]
+"""
 Timed = Callable[[str, Callable[[], Any]], Any]
 
 
@@ -43,6 +57,41 @@ def read_first_picture(dashboard_url: str, pods: int) -> None:
         raise RuntimeError(f"the dashboard shows {len(shown)} of {pods} pods")
 
 
+def read_dashboard(dashboard_url: str, path: str, parameter: str, values: Sequence[str], expected: str) -> None:
+    """Makes a request of the page for each value. Raises RuntimeError if a response lacks the field `expected`."""
+    for value in values:
+        with urllib.request.urlopen(f"{dashboard_url}{path}?{urlencode({parameter: value})}") as response:
+            body = json.load(response)
+        if not body.get(expected):
+            raise RuntimeError(f"the dashboard responded to {value} with {body}")
+
+
+def measure_dashboard(kube: LocalCluster, size: int, timed: Timed) -> None:
+    url = kube.dashboard(open_browser=False)
+    pods = [f"Pod/default/web-{number % size}" for number in range(10)]
+    nodes = [f"Node/node-{number}" for number in range(10)]
+    searches = [f"pod web-{number} -n default -l app=web" for number in range(10)]
+    timed("the dashboard's first picture", lambda: read_first_picture(url, size))
+    timed("the dashboard's details of ten pods", lambda: read_dashboard(url, "details", "key", pods, "uid"))
+    timed("the dashboard's details of ten nodes", lambda: read_dashboard(url, "details", "key", nodes, "uid"))
+    timed("the dashboard's parsing of ten searches", lambda: read_dashboard(url, "query", "text", searches, "terms"))
+
+
+def measure_service_account(kube: LocalCluster, size: int, timed: Timed) -> None:
+    async def get_pods(count: int) -> None:
+        async with kube.client() as client:
+            for number in range(count):
+                await client.get("pods", f"web-{number}", "default")
+
+    def get_as_reader(count: int) -> None:
+        with kube.env(service_account="default/reader"):
+            asyncio.run(get_pods(count))
+
+    kube.apply(READER)
+    timed("the first get as a ServiceAccount, with TLS and RBAC", lambda: get_as_reader(1))
+    timed("a get of each pod as that ServiceAccount", lambda: get_as_reader(size))
+
+
 def measure_kube(size: int, timed: Timed) -> None:
     spec = {**POD_SPEC, "nodeSelector": {"pool": "web"}}
     pods = [
@@ -53,6 +102,10 @@ def measure_kube(size: int, timed: Timed) -> None:
     def start_pods() -> None:
         kube.patch("nodes", {"metadata": {"labels": {"pool": "web"}}}, label_selector="kubernetes.io/hostname")
         kube.wait("pods", "Ready", label_selector="app=web", count=size, timeout_s=TIMEOUT_S)
+
+    def crash_pods() -> None:
+        kube.pods(image="nginx").crash_loop()
+        kube.wait("pods", "Ready=False", label_selector="app=web", count=size, timeout_s=TIMEOUT_S)
 
     with LocalCluster(nodes=10) as kube:  # a manual clock would come to rest before the wait begins
         timed("`kube.create`", lambda: (kube.create(pods), kube.settle(timeout_s=TIMEOUT_S)))
@@ -72,8 +125,7 @@ def measure_kube(size: int, timed: Timed) -> None:
             runs = timed("`kube.exec` in ten simulated pods", lambda: [kube.exec(pod, ["true"]) for pod in ten_pods])
             for run in runs:
                 run.check_returncode()
-        url = kube.dashboard(open_browser=False)
-        timed("the dashboard's first picture", lambda: read_first_picture(url, size))
+        measure_dashboard(kube, size, timed)
         timed("`kube.dump`", lambda: kube.dump("pods"))
         timed(
             "`kube.patch` by selector",
@@ -82,6 +134,15 @@ def measure_kube(size: int, timed: Timed) -> None:
         snapshot = timed("`kube.snapshot`", kube.snapshot)
         timed("`kube.restore`", lambda: (kube.restore(snapshot), kube.settle(timeout_s=TIMEOUT_S)))
         timed("`kube.reset`", kube.reset)
+
+        # The commit of `--before` may lack `image=`. It then has no RBAC by default either.
+        if "image" not in inspect.signature(kube.pods).parameters:
+            return
+        kube.restore(snapshot)
+        kube.settle(timeout_s=TIMEOUT_S)
+        measure_service_account(kube, size, timed)
+        timed("a late `crash_loop` by `image=`, until no pod is ready", crash_pods)
+        timed("`kube.delete` of ten pods", lambda: [kube.delete(pod) for pod in dict.fromkeys(ten_pods)])
 
 
 def measure_etcd(size: int, timed: Timed) -> None:

@@ -27,6 +27,25 @@ SHAPES = {
     "100 watchers on 100 streams, values of 200 KB": "--watchers=100 --streams=100 --rate=10 --val-size=200000",
 }
 """The flags of each load test."""
+FILES = {
+    "a file with two parts and 2,650 watchers": {
+        "parts": {
+            "services": {"prefixes": 300, "keys": 3000, "val_size": 200},
+            "config": {"keys": 20, "val_size": 50_000},
+        },
+        "writers": [{"part": "services", "rate": 400}, {"part": "config", "rate": 0.5}],
+        "watchers": [
+            {"name": "proxies", "part": "services", "count": 1950, "watched": "prefix", "per_stream": 16},
+            {"name": "leak", "part": "config", "count": 700},
+        ],
+    },
+    "a file with 200 parts and 20,000 watchers": {
+        "parts": {f"part-{number}": {"prefixes": 5, "keys": 50} for number in range(200)},
+        "writers": [{"rate": 400}],
+        "watchers": [{"count": 20_000, "watched": "prefix", "per_stream": 100}],
+    },
+}
+"""The load tests that need a file."""
 RATES = (200, 2000)
 """The puts per second, for each of two servers that the load tester compares."""
 EXIT_INCONCLUSIVE = 3
@@ -95,10 +114,16 @@ def measure(side: Side) -> Figures:
     figures = measure_many_watchers(side)
     if side.packages == ROOT:  # the commit of `--before` may be unable to compare
         figures |= measure_comparison(1 if side.is_quick else 3)
-    for shape, flags in SHAPES.items():
+    shapes = [*SHAPES, *FILES] if side.packages in (None, ROOT) else list(SHAPES)  # it may lack parts too
+    for shape in shapes:
         with etcd_server() as etcd, tempfile.TemporaryDirectory() as directory:
+            if shape in FILES:
+                Path(directory, "load.yaml").write_text(json.dumps(FILES[shape]))
+                flags = [f"--file={directory}/load.yaml"]
+            else:
+                flags = SHAPES[shape].split()
             path = Path(directory, "result.json")
-            command = [*python_with(side.packages or ROOT), "-m", "kvcluster", "bench", "watch", *flags.split()]
+            command = [*python_with(side.packages or ROOT), "-m", "kvcluster", "bench", "watch", *flags]
             command += [f"--endpoints={etcd.endpoint}", f"--server-pid={etcd.pids[0]}", f"--json={path}"]
             command += ["--warm-up=0.3", f"--duration={0.3 if side.is_quick else 2}"]
             subprocess.run(command, stdout=subprocess.DEVNULL, check=True)
@@ -114,9 +139,9 @@ CASE = Case(
     measure,
     etcd_name,
     rows=[
-        *(Row(shape, f"the load tester's CPU time for an event: {shape}", "µs") for shape in SHAPES),
-        Row("million s", f"its CPU time for {MILLION}", "s"),
-        Row("million MB", "its memory for that test", "MB"),
+        *(Row(shape, f"the load tester's CPU time for an event: {shape}", "µs") for shape in (*SHAPES, *FILES)),
+        Row("million s", f"the load tester's CPU time for {MILLION}", "s"),
+        Row("million MB", "the load tester's memory for those 1,000,000 watchers", "MB"),
         *(Row(f"put {rate}", f"its CPU time for a put, to two servers at {rate:,} per second", "µs") for rate in RATES),
         *(
             Row(f"ratio {rate}", f"the ratio that it reports for equal servers at {rate:,} per second", "×")

@@ -1,4 +1,4 @@
-"""Measures kvcluster beside etcd and Kubernetes, and writes the results into benchmarks/README.md."""
+"""Measures kvcluster beside etcd and Kubernetes, and writes the results into benchmarks/README.md and README.md."""
 
 from __future__ import annotations
 

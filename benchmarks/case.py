@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Collection, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple
@@ -81,7 +81,9 @@ class Case:
         metered_rows: The rows of its table with `--lockstep` or `--instructions`: the figures that `measure` reads with
             `Side.meter`. Their unit is the one that they have as CPU times: "s", "ms" or "µs".
         curves: The plots of its picture.
-        pairs: The default number of pairs. The defaults keep a run of all cases near half an hour on two cores.
+        pairs: The default number of pairs.
+        headlines: The figures of the rows that the project's README.md shows.
+        is_peer_ours: Whether the peer is another part of this project. The summary counts the rows of such a case apart.
     """
 
     name: str
@@ -92,3 +94,5 @@ class Case:
     metered_rows: Sequence[Row] = ()
     curves: Sequence[Curve] = ()
     pairs: int = 3
+    headlines: Collection[str] = ()
+    is_peer_ours: bool = False

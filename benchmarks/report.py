@@ -1,49 +1,56 @@
-"""Turns results into ratios, tables and plots, and writes them into benchmarks/README.md."""
+"""Turns results into tables and plots, and writes them into benchmarks/README.md and the project's README.md."""
 
 from __future__ import annotations
 
 import math
+import re
 import statistics
 from collections.abc import Sequence
 from pathlib import Path
 
 from benchmarks.case import Case, Row
+from benchmarks.ratios import compute_ratios, format_line, format_median
 from benchmarks.runner import BEFORE, NOW, PEER, Result, Samples
+from benchmarks.summary import Comparison, build_headlines, build_summary, list_comparisons
 from kvcluster.bench.report.plots import load_pyplot, save_png
 
-THROUGHPUT = "/s"
 SIDES = (NOW, PEER, BEFORE)
 """The sides in the order of their columns."""
 PLOTS_PER_LINE = 3
 
 
 def publish(case: Case, result: Result, cases: Sequence[Case], root: Path) -> None:
-    """Saves the result and the picture of one of `cases` in the checkout `root`, and updates the page."""
+    """Saves the result and the picture of one of `cases` in the checkout `root`, and updates both pages."""
     path = _result_path(case, root)
     result.write(path)
     if case.curves:
         draw_curves(case, result, path.with_suffix(".png"))
     (root / "benchmarks/README.md").write_text(build_page(cases, root))
+    (root / "README.md").write_text(build_front_page(cases, root))
 
 
 def build_page(cases: Sequence[Case], root: Path) -> str:
     """Returns benchmarks/README.md in the checkout `root`, with the tables of the results that are saved there."""
     page = (root / "benchmarks/README.md").read_text()
-    measured = []
     for case in cases:
         path = _result_path(case, root)
         if not path.exists():
             page = _replace_section(page, case.name, "This case has not been measured yet.")
             continue
         result = Result.read(path)
-        measured.append((case, result))
         if case.curves:
             body = f"![{case.question}](results/{case.name}.png)"
         else:
             body = build_table(case, result)
         page = _replace_section(page, case.name, f"{describe_run(result)}\n\n{body}")
 
-    return _replace_section(page, "speed", build_summary(measured))
+    return _replace_section(page, "speed", build_summary(_read_comparisons(cases, root)))
+
+
+def build_front_page(cases: Sequence[Case], root: Path) -> str:
+    """Returns the README.md of the checkout `root`, with the headline figures of the results that are saved there."""
+    page = (root / "README.md").read_text()
+    return _replace_section(page, "speed", build_headlines(_read_comparisons(cases, root)))
 
 
 def describe_run(result: Result) -> str:
@@ -75,41 +82,23 @@ def build_table(case: Case, result: Result) -> str:
         if BEFORE in sides:
             header.append("CPU: before / kvcluster")
 
-    lines = [_format_line(header), "|---" * len(header) + "|"]
+    lines = [format_line(header), "|---" * len(header) + "|"]
     for row in rows:
         samples = result.figures[row.figure]
-        cells = [row.title, _format_median(samples[NOW], row.unit)]
+        cells = [row.title, format_median(samples[NOW], row.unit)]
         for side in others:
             if side in samples:
-                cells += [_format_median(samples[side], row.unit), _format_ratios(samples, side, row.unit)]
+                cells += [format_median(samples[side], row.unit), _format_ratios(samples, side, row.unit)]
             else:  # the peer cannot do this
                 cells += ["", ""]
         if row.cpu_figure:
             cpu_us = result.figures[row.cpu_figure]
-            cells.append(" / ".join(_format_median(cpu_us[side]) for side in sides))
+            cells.append(" / ".join(format_median(cpu_us[side]) for side in sides))
             if BEFORE in sides:
                 cells.append(_format_ratios(cpu_us, BEFORE, "µs"))
         cells += [""] * (len(header) - len(cells))
-        lines.append(_format_line(cells))
+        lines.append(format_line(cells))
     return "\n".join(lines)
-
-
-def build_summary(measured: Sequence[tuple[Case, Result]]) -> str:
-    """Builds the summary: the common rows, and then all other rows that kvcluster loses."""
-    common = []
-    lost = []
-    for case, result in measured:
-        for row in case.rows:
-            samples = result.figures.get(row.figure, {})
-            if PEER not in samples:
-                continue
-            ratio, _ = _compute_ratios(samples, PEER, row.unit)
-            line = _format_line([row.title, result.versions[PEER], f"{ratio:.2f} ×"])
-            if row.is_common:
-                common.append(line)
-            elif round(ratio, 2) < 1:
-                lost.append(line)
-    return "\n".join(["| measurement | compared with | ratio |", "|---|---|---|", *common, *lost])
 
 
 def draw_curves(case: Case, result: Result, path: Path) -> None:
@@ -139,6 +128,23 @@ def _result_path(case: Case, root: Path) -> Path:
     return root / f"benchmarks/results/{case.name}.json"
 
 
+def _read_comparisons(cases: Sequence[Case], root: Path) -> list[Comparison]:
+    page = (root / "benchmarks/README.md").read_text()
+    comparisons = []
+    for case in cases:
+        path = _result_path(case, root)
+        if path.exists():
+            comparisons += list_comparisons(case, Result.read(path), _find_anchor(page, case.name))
+    return comparisons
+
+
+def _find_anchor(page: str, name: str) -> str:
+    """Returns the anchor that GitHub gives to the last heading before the table of a case."""
+    above = page.partition(f"<!-- {name}: begin -->")[0]
+    headings = re.findall(r"^#+ (.+)", above, re.MULTILINE)
+    return re.sub(r"[^\w -]", "", headings[-1].lower()).replace(" ", "-")
+
+
 def _replace_section(page: str, name: str, content: str) -> str:
     begin, end = f"<!-- {name}: begin -->", f"<!-- {name}: end -->"
     if begin not in page or end not in page:
@@ -146,36 +152,9 @@ def _replace_section(page: str, name: str, content: str) -> str:
     return f"{page.partition(begin)[0]}{begin}\n{content}\n{end}{page.partition(end)[2]}"
 
 
-def _compute_ratios(samples: Samples, other: str, unit: str) -> tuple[float, list[float]]:
-    """Returns the median ratio and the ratio of each pair. A ratio is above 1 if kvcluster is better than the side `other`."""
-    ratios = [_divide(ours, theirs) for ours, theirs in zip(samples[NOW], samples[other], strict=True)]
-    median = statistics.median(ratios)
-    if unit == THROUGHPUT:
-        return median, ratios
-    # With an even number of pairs, the median of the inverted ratios would be kinder to kvcluster than the inverted median.
-    return _divide(1, median), [_divide(1, ratio) for ratio in ratios]
-
-
-def _divide(dividend: float, divisor: float) -> float:
-    """A divisor can be 0, for example if a server needed no more memory."""
-    return dividend / divisor if divisor else math.inf
-
-
 def _format_ratios(samples: Samples, other: str, unit: str) -> str:
     """Returns the median of the ratios to the side `other`, followed by the ratio of each pair."""
-    median, ratios = _compute_ratios(samples, other, unit)
+    median, ratios = compute_ratios(samples, other, unit)
     if len(ratios) == 1:
         return f"**{median:.2f}**"
     return f"**{median:.2f}** ({', '.join(f'{ratio:.2f}' for ratio in ratios)})"
-
-
-def _format_median(values: Sequence[float], unit: str = "") -> str:
-    median = statistics.median(values)
-    number = f"{median:,.0f}" if median >= 100 else f"{median:.3g}"
-    if unit in ("", THROUGHPUT):
-        return number + unit
-    return f"{number} {unit}"
-
-
-def _format_line(cells: Sequence[str]) -> str:
-    return f"| {' | '.join(cells)} |"

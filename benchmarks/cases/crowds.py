@@ -165,16 +165,19 @@ def measure_store(size: Size, side: Side) -> Figures:
     return figures
 
 
-STORE_ROWS = [
-    *(Row(f"stall, {shape}", f"a read waits while watchers of {shape} open", "ms") for shape in SHAPES),
-    Row("stall, put", "a read waits while one put matches half of the watchers", "ms"),
-    *(Row(f"open, {shape}", f"open one of many watchers of {shape}", "µs") for shape in SHAPES),
-    *(Row(f"cancel, {shape}", f"cancel one of many watchers of {shape}", "µs") for shape in SHAPES),
-    Row("event", "an event of a put that matches half of the watchers", "µs"),
-    Row("idle", "an idle second with many watchers", "ms"),
-    Row("metrics", "`/metrics` with many watchers", "ms"),
-    *(Row(f"memory, {shape}", f"memory with many watchers of {shape}", "MB") for shape in SHAPES),
-]
+def list_store_rows(size: Size) -> list[Row]:
+    watchers = f"{size.watchers:,} watchers"
+    return [
+        *(Row(f"stall, {shape}", f"a read waits while {watchers} of {shape} open", "ms") for shape in SHAPES),
+        Row("stall, put", f"a read waits while one put matches half of {watchers}", "ms"),
+        *(Row(f"open, {shape}", f"open one of {watchers} of {shape}", "µs") for shape in SHAPES),
+        *(Row(f"cancel, {shape}", f"cancel one of {watchers} of {shape}", "µs") for shape in SHAPES),
+        Row("event", f"an event of a put that matches half of {watchers}", "µs"),
+        Row("idle", f"an idle second with {watchers}", "ms"),
+        Row("metrics", f"`/metrics` with {watchers}", "ms"),
+        *(Row(f"memory, {shape}", f"memory with {watchers} of {shape}", "MB") for shape in SHAPES),
+    ]
+
 
 # ---- the API server ----
 
@@ -248,13 +251,19 @@ def measure_api_server(side: Side) -> Figures:
 
 
 CASES = (
-    Case("crowd-tenth", "Do 100,000 watchers stall the store?", partial(measure_store, TENTH), etcd_name, STORE_ROWS),
+    Case(
+        "crowd-tenth",
+        "Do 100,000 watchers stall the store?",
+        partial(measure_store, TENTH),
+        etcd_name,
+        list_store_rows(TENTH),
+    ),
     Case(
         "crowd-full",
         "Do a million watchers stall the store?",
         partial(measure_store, FULL),
         etcd_name,
-        STORE_ROWS,
+        list_store_rows(FULL),
         pairs=1,
     ),
     Case(

@@ -49,7 +49,7 @@ MUTATING_POLICY_FLAGS = (
     "--feature-gates=MutatingAdmissionPolicy=true",
     "--runtime-config=admissionregistration.k8s.io/v1beta1=true",
 )
-"""What Kubernetes 1.34 needs to serve mutating policies."""
+"""The case uses the beta API of mutating policies, because Kubernetes 1.34 to 1.37 all serve it with these flags."""
 PLUGINS = ("a validating webhook", "a mutating webhook", "a validating policy", "20 validating policies", *MUTATIONS)
 ACCESS_TITLES = [
     "a get with a ServiceAccount's token",

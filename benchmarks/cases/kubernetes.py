@@ -104,6 +104,7 @@ CASES = [
         rows=[*list_rows(scenario.phases, COMMON_PHASES, "the control plane"), *scenario.more_rows],
         metered_rows=list_metered_rows(scenario.phases),
         pairs=2,
+        headlines=["create-pod per_s"],
     )
     for name, scenario in SCENARIOS.items()
 ]

@@ -115,4 +115,5 @@ CASE = Case(
         Row("exec", "`kube.exec` beside a process, with one byte of output", "ms"),
         Row("exec-large", "`kube.exec` beside a process, with 5 MiB of output", "ms"),
     ],
+    is_peer_ours=True,
 )

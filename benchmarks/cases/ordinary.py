@@ -43,4 +43,5 @@ CASE = Case(
     etcd_name,
     rows=list_rows(PHASES, COMMON_PHASES, "the store"),
     metered_rows=list_metered_rows(PHASES),
+    headlines=["put-one-caller per_s"],
 )

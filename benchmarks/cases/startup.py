@@ -184,5 +184,6 @@ CASES = [
         measure_kind,
         kubernetes_name,
         rows=[Row("start", "start of a whole cluster", "s"), Row("memory", "memory of a new cluster", "MB")],
+        headlines=["start", "memory"],
     ),
 ]

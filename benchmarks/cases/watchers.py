@@ -36,4 +36,5 @@ CASE = Case(
     measure,
     etcd_name,
     rows=[Row(shape, f"CPU time of an event for 500 watchers, {shape}", "µs", is_common=True) for shape in SHAPES],
+    headlines=["each on its own connection"],
 )

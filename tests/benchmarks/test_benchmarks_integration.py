@@ -8,6 +8,7 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -18,7 +19,7 @@ from benchmarks.cases import CASES, kubernetes, ordinary
 from benchmarks.control_planes import find_binary
 from benchmarks.meters import INSTRUCTIONS
 from benchmarks.phases import run_phases
-from benchmarks.report import build_page
+from benchmarks.report import build_front_page, build_page
 from benchmarks.servers import etcd_tool
 
 pytestmark = pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
@@ -29,13 +30,14 @@ needs_valgrind = pytest.mark.skipif(shutil.which("valgrind") is None, reason="ne
 
 @pytest.fixture
 def checkout(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
-    """A directory with the page for the cases "demo-one" and "demo-two", and with the empty packages of "old"."""
+    """A directory with the pages for the cases "demo-one" and "demo-two", and with the empty packages of "old"."""
     monkeypatch.setattr("compileall.compile_dir", lambda directory, quiet: True)  # the cases here start no Python
     for directory in ("benchmarks/results", "old/apiserver", "old/kvcluster"):
         (tmp_path / directory).mkdir(parents=True)
     markers = "<!-- {0}: begin -->\n<!-- {0}: end -->\n"
     sections = [markers.format(name) for name in ("speed", "demo-one", "demo-two")]
-    (tmp_path / "benchmarks/README.md").write_text("".join(sections))
+    (tmp_path / "benchmarks/README.md").write_text("## How fast is `it`?\n".join(sections))
+    (tmp_path / "README.md").write_text(markers.format("speed"))
     return tmp_path
 
 
@@ -74,13 +76,58 @@ def test_a_row_that_the_peer_lacks_has_empty_cells(checkout: Path, capsys: pytes
     assert "| only ours | 2 s |  |  |" in capsys.readouterr().out
 
 
-def test_the_summary_has_the_common_rows_and_all_rows_that_we_lose(checkout: Path):
+def test_the_summary_has_the_common_rows_and_then_all_losses_and_says_each_result_in_words(checkout: Path):
     rows = [Row("a", "won", "/s"), Row("b", "lost", "MB"), Row("c", "common", "/s", is_common=True)]
 
     main(["all"], [build_case("demo-one", {"now": [4], "peer": [1]}, rows)], checkout)
 
-    summary = re.findall(r"\| (\w+) \| etcd 3.6.6 \| (.+) × \|", (checkout / "benchmarks/README.md").read_text())
-    assert summary == [("common", "4.00"), ("lost", "0.25")]
+    summary = (checkout / "benchmarks/README.md").read_text().partition("<!-- speed: end -->")[0]
+    common, losses = summary.split("### Losses")
+    assert re.findall(r"^\| \[.+", common, re.MULTILINE) == [
+        "| [common](#how-fast-is-it) | etcd 3.6.6 | 4/s | 1/s | has 4 times the throughput |"
+    ]
+    assert re.findall(r"^\| \[.+", losses, re.MULTILINE) == [
+        "| [lost](#how-fast-is-it) | etcd 3.6.6 | 4 MB | 1 MB | needs 4 times as much memory |"
+    ]
+
+
+def test_the_summary_counts_the_rows_beside_our_own_real_nodes_apart(checkout: Path):
+    ours = {"far ahead": 200, "ahead": 110, "barely ahead": 109, "equal": 100, "barely behind": 99}
+
+    def measure(side: Side) -> Figures:
+        return {**ours, "only ours": 1} if side.packages else dict.fromkeys(ours, 100)
+
+    rows = [Row(name, name, "/s") for name in [*ours, "only ours"]]
+    beside_etcd = Case("demo-one", "How fast?", measure, lambda: "etcd 3.6.6", rows, pairs=1)
+    beside_nodes = replace(build_case("demo-two", {"now": [1], "peer": [2]}), is_peer_ours=True)
+
+    main(["all"], [beside_etcd, beside_nodes], checkout)
+
+    page = (checkout / "benchmarks/README.md").read_text()
+    assert "| another product | 5 | 2 | 1 | 2 | 1 |" in page
+    assert "| our own real nodes | 1 | 0 | 0 | 0 | 1 |" in page
+    assert "Of all 5 measurements beside another product, kvcluster wins 2, ties 2 and loses 1." in (
+        (checkout / "README.md").read_text()
+    )
+
+
+@pytest.mark.parametrize(
+    ("unit", "ours", "words"),
+    [
+        ("/s", 3, "has 25 % less throughput"),
+        ("ms", 1, "needs 75 % less time"),
+        ("ms", 6, "needs 1.5 times as much time"),
+        ("MB", 3, "needs 25 % less memory"),
+    ],
+)
+def test_the_readme_gets_a_headline_whether_we_win_or_lose_it(checkout: Path, unit: str, ours: int, words: str):
+    case = build_case("demo-one", {"now": [ours], "peer": [4]}, [Row("a", "shown", unit), Row("b", "other", unit)])
+
+    main(["all"], [replace(case, headlines=["a"])], checkout)
+
+    [line] = re.findall(r"^\| \[.+", (checkout / "README.md").read_text(), re.MULTILINE)
+    assert line.startswith("| [shown](benchmarks/README.md#how-fast-is-it) | etcd 3.6.6 |")
+    assert line.endswith(f"| {words} |")
 
 
 def test_the_summary_agrees_with_the_table_if_two_pairs_disagree(checkout: Path):
@@ -90,7 +137,7 @@ def test_the_summary_agrees_with_the_table_if_two_pairs_disagree(checkout: Path)
 
     page = (checkout / "benchmarks/README.md").read_text()
     assert "**0.80** (2.00, 0.50)" in page
-    assert "| a start | etcd 3.6.6 | 0.80 × |" in page
+    assert "| needs 1.25 times as much time |" in page
 
 
 def test_a_case_that_fails_keeps_its_old_result_and_the_next_case_still_runs(checkout: Path):
@@ -238,6 +285,12 @@ def test_a_table_names_the_build_of_python(checkout: Path):
 
 def test_the_page_shows_the_saved_results():
     assert (ROOT / "benchmarks/README.md").read_text() == build_page(CASES, ROOT)
+
+
+def test_the_readme_shows_five_headline_figures_of_the_saved_results():
+    page = (ROOT / "README.md").read_text()
+    assert page == build_front_page(CASES, ROOT)
+    assert len(re.findall(r"^\| \[.+\]\(benchmarks/README.md#", page, re.MULTILINE)) == 5
 
 
 def test_each_phase_of_the_go_clients_has_a_row():

@@ -97,6 +97,8 @@ STORE_CONNECT_ATTEMPTS = 3
 
 STORE_CHECK_S = 2.0
 """The default of kube-apiserver's --etcd-healthcheck-timeout. A slower store fails the health checks."""
+STORE_CHECK_INTERVAL_S = STORE_CHECK_S / 2
+"""How long a passed check of the store is valid, as in kube-apiserver. Anybody may ask for the health, without credentials."""
 MAX_CATALOGS = 16
 """The catalogs that the servers of a process share, with their documents: four settings for each Kubernetes version.
 
@@ -154,6 +156,7 @@ class ApiServer:
         clock = clock or LoopClock()
         self._config = config
         self._kv = kv
+        self._store_passed_s: dict[bool, float] = {}  # when `_check_store` last passed, by its argument
         self._listener = listener or Listener(config)
         self._owns_listener = listener is None
         self.registry = Registry(kinds, kv, clock, features_of(config), seed=config.seed, lifetime_s=config.event_ttl_s)
@@ -444,14 +447,22 @@ class ApiServer:
         return self._listener.credentials
 
     async def _check_store(self, needs_writes: bool = False) -> StoreHealth:
+        """Checks the store. One in this process is asked each time, so that a test sees its faults at once."""
         await self.may_be_healthy.wait()
+        now_s = asyncio.get_running_loop().time()
+        is_in_process = hasattr(self._kv, "find_revision")
+        passed_s = None if is_in_process else self._store_passed_s.get(needs_writes)
+        if passed_s is not None and now_s < passed_s + STORE_CHECK_INTERVAL_S:
+            return StoreHealth(serves_reads=True, serves_writes=needs_writes)
         try:
             async with asyncio.timeout(STORE_CHECK_S):
                 await self._kv.get(b"/registry/health")
                 serves_writes = needs_writes and not (await self._kv.status()).errors
-                return StoreHealth(serves_reads=True, serves_writes=serves_writes)
         except STORE_ERRORS:
             return StoreHealth(serves_reads=False, serves_writes=False)
+        if serves_writes or not needs_writes:
+            self._store_passed_s[needs_writes] = now_s
+        return StoreHealth(serves_reads=True, serves_writes=serves_writes)
 
     def in_process_transport(
         self, user: User = LOOPBACK_USER, *, shares_objects: bool = False, running: asyncio.Event | None = None

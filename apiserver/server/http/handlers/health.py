@@ -40,13 +40,14 @@ _CHECKS = {
     "livez": _LIVENESS,
     "readyz": ("ping", "log", "etcd", "etcd-readiness", _INFORMERS_SYNCED, *_STARTUP, "shutdown"),
 }
+_OLDER_CHECKS = {
+    endpoint: tuple(name for name in names if name != _STORAGE_READY) for endpoint, names in _CHECKS.items()
+}
 
 
 def list_checks() -> dict[str, tuple[str, ...]]:
     """Returns the checks of each endpoint, in the served version."""
-    if is_enabled("WatchCacheInitializationPostStartHook"):
-        return _CHECKS
-    return {endpoint: tuple(name for name in names if name != _STORAGE_READY) for endpoint, names in _CHECKS.items()}
+    return _CHECKS if is_enabled("WatchCacheInitializationPostStartHook") else _OLDER_CHECKS
 
 
 class StoreHealth(NamedTuple):

@@ -29,6 +29,18 @@ async def test_only_the_readiness_asks_for_the_status_of_the_store():
 
 
 @virtual_time
+async def test_a_passed_check_of_a_remote_store_is_valid_for_a_second_and_a_failed_one_is_repeated():
+    async with run_servers() as setup:
+        assert await list_failed_checks(setup.client) == []
+        await setup.etcd.hang(method="Status")
+        assert await list_failed_checks(setup.client) == []
+        await asyncio.sleep(1.1)
+        assert "etcd-readiness" in await list_failed_checks(setup.client)
+        await setup.etcd.end_faults()
+        assert await list_failed_checks(setup.client) == []
+
+
+@virtual_time
 async def test_a_store_that_serves_everything_but_watches_fails_the_readiness(caplog: pytest.LogCaptureFixture):
     async with run_servers() as setup:
         await setup.etcd.hang(method="Watch")

@@ -21,6 +21,7 @@ from kvcluster.cli.running import UsageError
 from kvcluster.client import Client as KvClient
 from kvcluster.support.errors import KvClusterError
 from kvcluster.support.files.private_dir import PrivateDir
+from kvcluster.support.process.free_memory import keep_free_memory
 from kvcluster.support.process.gc_tuning import GcTuner
 from kvcluster.support.terminal import echo
 from kvcluster.virtual_time.virtual_clock import Time, VirtualClock
@@ -62,6 +63,7 @@ def run_serve(options: ServeOptions, ignored: Mapping[str, str]) -> int:
                 report += f"kubeconfig: {await _write_default_kubeconfig(server, stack)}\n"
             if store is None:  # a hosted store has a tuner already
                 GcTuner().start()  # otherwise collections keep visiting the decoded objects of the watch caches
+            keep_free_memory()
             gc.freeze()
             gc.enable()  # cli/__init__.py disabled GC during startup
             echo(report, end="", flush=True)  # in one write, because a script may close the pipe after the first line

@@ -325,7 +325,7 @@ def _string(data: bytes, at: int, end: int, depth: int) -> str:
 
 
 def _bytes(data: bytes, at: int, end: int, depth: int) -> str:
-    return b64encode(data[at:end]).decode()
+    return b64encode(memoryview(data)[at:end]).decode()
 
 
 _read_quantity = _reader_of(WireField("string", 1, "string", False, False))

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import struct
 import threading
-from base64 import b64decode
+from binascii import a2b_base64
 from collections.abc import Callable
 from functools import lru_cache
 from typing import Any
@@ -289,7 +289,7 @@ def _schema_or_bool(value: Any) -> bytes:
 
 _BODIES: dict[str, Body] = {
     "string": str.encode,
-    "bytes": b64decode,
+    "bytes": a2b_base64,  # b64decode would first copy the string
     "quantity": _quantity,
     "time": _time,
     "microtime": _micro_time,

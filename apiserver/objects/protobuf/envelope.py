@@ -37,8 +37,8 @@ class Envelope(NamedTuple):
 _TRAILER = b"\x1a\x00\x22\x00"
 
 
-def wrap(api_version: str, kind: str, message: bytes) -> bytes:
-    return b"".join((_header(api_version, kind, len(message)), message, _TRAILER))
+def wrap(api_version: str, kind: str, *message_parts: bytes) -> bytes:
+    return b"".join((_header(api_version, kind, sum(map(len, message_parts))), *message_parts, _TRAILER))
 
 
 def _header(api_version: str, kind: str, size_bytes: int) -> bytes:
@@ -135,5 +135,8 @@ def frame_list(api_version: str, kind: str, metadata: dict[str, Any], items_byte
 
 def watch_frame(type_: str, enveloped: bytes) -> bytes:
     """Encodes one watch event. `type_` is ADDED, MODIFIED, …, and `enveloped` is the object in its envelope."""
-    event = delimited(1, type_.encode()) + delimited(2, delimited(1, enveloped))
-    return len(event).to_bytes(4, "big") + event
+    raw_head = tag_of(1, BYTES) + encode_varint(len(enveloped))
+    head = delimited(1, type_.encode()) + tag_of(2, BYTES) + encode_varint(len(raw_head) + len(enveloped)) + raw_head
+    return b"".join(
+        ((len(head) + len(enveloped)).to_bytes(4, "big"), head, enveloped)
+    )  # it copies the object only once

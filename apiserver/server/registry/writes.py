@@ -22,7 +22,7 @@ Change = Callable[[Object], Object]
 """A function that returns the changed object, or raises StatusError.
 
 It must not mutate its argument, but the result may share unchanged fields with it, even those of its metadata, spec and
-status. It is called in a thread if the object is large.
+status. It may be called in a thread if the object is large.
 """
 
 

@@ -32,7 +32,7 @@ from apiserver.server.http.encoding.media import (
     ResponseFormat,
     in_requested_version,
 )
-from apiserver.server.http.responses import encode_as, parse_include_object, partial_message, protobuf_message
+from apiserver.server.http.responses import encode_as, parse_include_object, partial_message, protobuf_parts
 from apiserver.server.registry import as_served
 from apiserver.server.storage import BOOKMARK, JsonRender, Render, Stored
 from kvcluster.support.timing.clock import Clock
@@ -63,7 +63,7 @@ class _ProtobufRenderer:
 
     def __call__(self, type: str, stored: Stored, first: bool) -> bytes:
         resource = self._resource
-        return watch_frame(type, wrap(resource.api_version, resource.kind, protobuf_message(resource, stored)))
+        return watch_frame(type, wrap(resource.api_version, resource.kind, *protobuf_parts(resource, stored)))
 
 
 class _TableRenderer:

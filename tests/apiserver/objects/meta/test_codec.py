@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from apiserver.errors import StatusError
 from apiserver.objects.meta import decode_json, decode_patch, decode_yaml, encode, encode_yaml, load_documents
-from apiserver.objects.meta.codec import MAX_OBJECTS
+from apiserver.objects.meta.codec import MAX_OBJECTS, deep_copy, equal_json
 
 
 def test_duplicate_fields_are_reported_with_their_path():
@@ -191,3 +191,17 @@ def test_deeply_nested_yaml_is_rejected(body: bytes):
     with pytest.raises(StatusError) as caught:
         decode_yaml(body)
     assert caught.value.code == 400
+
+
+def test_the_data_of_a_large_secret_is_compared_and_copied_without_encoding_it():
+    data = {"release": "x" * 1_000_000}
+    tracemalloc.start()
+    try:
+        copy = deep_copy(data)
+        assert equal_json(copy, data)
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert copy is not data
+    assert peak_bytes < 500_000
+    assert not equal_json({"a": "x", "b": 1}, {"a": "x", "b": True})

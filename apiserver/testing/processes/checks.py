@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Sequence
+from pathlib import PurePosixPath
 from typing import Literal
 
 from apiserver.client import AnyObject
@@ -20,6 +22,9 @@ from kvcluster.support.timing import unpatched
 
 NOT_FOUND = 127
 """The exit code of a shell whose command is missing."""
+OBJECT_VOLUMES = {"configMap", "secret", "projected"}
+"""The types of volumes whose files are all known. Another volume may be filled by an init container that does not run here."""
+_PATH = re.compile(r"""/[^\s:"']+""")
 
 
 class _Call:
@@ -61,13 +66,28 @@ class _Call:
             return None
         if self._command is not None and not failure.reason and not _is_timeout(failure, handler, timeout_s):
             self.lacks_program = await self._command.wait() == NOT_FOUND
-        if self.lacks_program and not pod.program.is_as_written:
+        if self.lacks_program and not pod.program.is_as_written and not await self._lacks_own_file(failure.message):
             pod.warn(
                 f"the {field} of the container {container['name']} counted as passed, because the host lacks its program: "
                 f"{failure.message.strip()}. Install that program, or add its directory to the PATH."
             )
             return None
         return failure._replace(message=failure.message.strip() or "its command has failed")
+
+    async def _lacks_own_file(self, message: str) -> bool:
+        """Whether a message names a file that one of the pod's ConfigMaps or Secrets should have, and does not.
+
+        That is a mistake of the manifest, and not a difference between the host and the image.
+        """
+        plan = self._pod.plan
+        volumes = {volume["name"] for volume in plan.pod["spec"].get("volumes") or () if volume.keys() & OBJECT_VOLUMES}
+        mounts = [mount["mountPath"] for mount in plan.container.get("volumeMounts") or () if mount["name"] in volumes]
+        for path in _PATH.findall(message):
+            if any(PurePosixPath(path).is_relative_to(mount) for mount in mounts):
+                test = await self._pod.execute(["test", "-e", path], False, False)
+                if await test.wait() != 0:
+                    return True
+        return False
 
 
 def _is_timeout(failure: ActionFailure, handler: AnyObject, timeout_s: float) -> bool:

@@ -22,7 +22,7 @@ from apiserver.testing.processes import toolchains
 from kvcluster.support.process.interpreter import CODE_DIR
 from tests.apiserver.testing import replicas
 from tests.apiserver.testing.operator_pods import namespaces as namespaces
-from tests.helpers.builders import container, pod, pvc, service
+from tests.helpers.builders import config_map, container, pod, pvc, service
 from tests.helpers.waiting import WAIT_S
 
 pytestmark = pytest.mark.usefixtures("namespaces")
@@ -373,6 +373,27 @@ def test_a_probe_whose_program_the_host_lacks_is_assumed(kube, command: list[str
     with pytest.warns(UserWarning, match="readinessProbe of the container c counted as passed.*no-such-program"):
         kube.pods().run(["sleep", "600"])
         kube.apply(pod(containers=[container(readinessProbe={"exec": {"command": command}, "timeoutSeconds": 100})]))
+        kube.wait("pod/p", "Ready", timeout_s=WAIT_S)
+
+
+def apply_with_scripts(kube, **fields):
+    kube.pods().run(["sleep", "600"])
+    volumes = [{"name": "scripts", "configMap": {"name": "scripts", "defaultMode": 0o755}}]
+    mounts = [{"name": "scripts", "mountPath": "/scripts"}]
+    kube.apply(config_map("scripts", start="#!/bin/sh\nno-such-program\n"))
+    kube.apply(pod(containers=[container(volumeMounts=mounts, **fields)], volumes=volumes, restartPolicy="Never"))
+
+
+@pytest.mark.parametrize("command", [["/scripts/strat"], shell("/scripts/strat")])
+def test_a_hook_whose_script_is_missing_from_its_config_map_fails(kube, command: list[str]):
+    apply_with_scripts(kube, lifecycle={"postStart": {"exec": {"command": command}}})
+    kube.wait("pod/p", "Failed", timeout_s=WAIT_S)
+    assert "FailedPostStartHook" in [event["reason"] for event in kube.events("pod/p")]
+
+
+def test_a_script_that_calls_a_program_which_the_host_lacks_is_assumed(kube):
+    with pytest.warns(UserWarning, match="counted as passed.*no-such-program"):
+        apply_with_scripts(kube, readinessProbe={"exec": {"command": ["/scripts/start"]}, "timeoutSeconds": 100})
         kube.wait("pod/p", "Ready", timeout_s=WAIT_S)
 
 

@@ -86,19 +86,20 @@ export async function findFirst(view, query) {
 
 // Needs `query` as its key.
 export class Results extends Component {
-  state = { parsed: splitWords(this.props.query), failure: '' }
+  state = { parsed: splitWords(this.props.query), isParsed: false, failure: '' }
 
   async componentDidMount() {
     try {
       const parsed = await parse(this.props.query)
       if (parsed.error) this.setState({ failure: parsed.error })
-      else if (JSON.stringify(parsed) !== JSON.stringify(this.state.parsed)) this.setState({ parsed })
+      else if (parsed.terms.length > 1 || JSON.stringify(parsed) !== JSON.stringify(this.state.parsed))
+        this.setState({ parsed, isParsed: true })
     } catch ({ message }) {
       this.setState({ failure: `Only plain words can be found now: ${message}` })
     }
   }
 
-  render({ view }, { parsed, failure }) {
+  render({ view }, { parsed, isParsed, failure }) {
     const { others, unsearched } = view.timeline
     let gap = ''
     if (failure) gap = failure
@@ -107,7 +108,7 @@ export class Results extends Component {
     else if (!others) gap = 'ConfigMaps, custom resources and other kinds have not been read yet.'
     else if (unsearched.length > 0) gap = `The search omits kinds that could not be listed: ${unsearched.join(', ')}.`
     const entries = search(view, parsed)
-    const cause = entries.length === 0 && !failure && others && explainNoResults(view, parsed)
+    const cause = entries.length === 0 && isParsed && others && explainNoResults(view, parsed)
     return html`<div class="tables">
       <${Table} title="Search results" columns=${COLUMNS} entries=${entries}
         isUnknown=${!view.timeline.isKnown} />

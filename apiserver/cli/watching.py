@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections import deque
-from collections.abc import AsyncIterator, Iterable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from typing import NamedTuple
 
 from rich.text import Text
@@ -42,6 +42,8 @@ WIDTHS = (28, 10, 36, 0)
 """The column widths of actor, verb, object and detail."""
 MAX_HISTORY_LINES = 20
 """The number of lines of recent history that are printed first."""
+Callbacks = list[Callable[[], None]]
+
 HEALTH_CHECK_S = 0.5
 STYLES = {"scheduler": "magenta", "controller": "blue", "kubelet": "green"}
 
@@ -130,11 +132,12 @@ async def _resolve_filter(client: Client, change_filter: Filter) -> tuple[dict[s
     return resources, namespace, selector
 
 
-async def _stream_changes(client: Client, change_filter: Filter) -> AsyncIterator[Text]:
-    """Yields the recent history, and then a line for each new change."""
+async def _stream_changes(client: Client, change_filter: Filter, on_recovery: Callbacks) -> AsyncIterator[Text]:
+    """Yields the recent history, and then a line for each new change. Adds what reopens its watches to `on_recovery`."""
     resources, namespace, selector = await _resolve_filter(client, change_filter)
     lines = _LineRenderer(selector, change_filter.actor)
     async with Changes(client, resources, namespace) as changes:
+        on_recovery.append(changes.retry_now)
         if changes.rejected:
             echo(f"not shown, because you may not read them: {', '.join(changes.rejected)}", file=sys.stderr)
         for kind, objects in changes.present.items():
@@ -150,13 +153,15 @@ async def _stream_changes(client: Client, change_filter: Filter) -> AsyncIterato
                 yield line
 
 
-async def _report_health(client: Client) -> None:
+async def _report_health(client: Client, on_recovery: Callbacks) -> None:
     """Prints each new problem of the control plane, and its recovery. Otherwise an outage would look like silence."""
     known = (await check_health(client)).down_members  # run_on_cluster reports these
     while True:
         await asyncio.sleep(HEALTH_CHECK_S)
         problems = (await check_health(client)).problems
         if problems != known:
+            for retry in on_recovery:  # an outage may have ended although a member is still down
+                retry()
             for line in problems or ["the control plane recovered"]:
                 echo(line, file=sys.stderr, flush=True)
         known = problems
@@ -167,9 +172,10 @@ def run_watch(flags: ClusterFlags, change_filter: Filter) -> int:
 
     async def command(client: Client) -> int:
         console = new_console(highlight=False)
+        on_recovery: Callbacks = []
         async with Nursery(expected=ORDINARY_ERRORS) as nursery:
-            nursery.start(_report_health(client), "health of the control plane", is_daemon=True)
-            async for line in _stream_changes(client, change_filter):
+            nursery.start(_report_health(client, on_recovery), "health of the control plane", is_daemon=True)
+            async for line in _stream_changes(client, change_filter, on_recovery):
                 console.print(line, soft_wrap=True)
         return 0
 

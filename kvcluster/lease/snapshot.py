@@ -18,9 +18,9 @@ from collections.abc import Callable, Generator, Iterator, Sequence
 from functools import partial
 from struct import Struct
 from typing import Final
-from zlib import crc32
 
 from kvcluster.errors import CorruptSnapshotError
+from kvcluster.support.encoding.deflate import crc32
 
 _MAGIC: Final = b"kvls"
 _VERSION: Final = 1

@@ -15,7 +15,8 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Callable, Generator, Iterable, Iterator
 from typing import Final
-from zlib import crc32
+
+from kvcluster.support.encoding.deflate import crc32
 
 MAX_CHECKED_BYTES: Final = 1 << 20
 """The checksum is updated after about this many bytes, so that no later step has much to catch up on.

@@ -11,11 +11,11 @@ from io import BytesIO
 from itertools import chain, starmap
 from operator import itemgetter
 from typing import IO, Final, Protocol
-from zlib import crc32
 
 from kvcluster.mvcc.records import KeyValue
 from kvcluster.mvcc.snapshot import ALL, BATCH, COUNTS, FIRST_CHANGE, RECORD, encode_header, encode_record
 from kvcluster.support.encoding.chunking import resize_chunks
+from kvcluster.support.encoding.deflate import crc32
 
 CHUNK_BYTES: Final = 128 * 1024
 """The size of the chunks. It is small enough to stay in the CPU's cache between the checksum and the write."""

@@ -9,12 +9,12 @@ Upstream: server/storage/mvcc/hash.go.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from zlib import crc32
 
 from kvcluster.mvcc.index import FROM_KEY
-from kvcluster.mvcc.records import KeyValue
+from kvcluster.mvcc.records import KeyValue, encode_for_hash
 from kvcluster.mvcc.view import ReadView
 from kvcluster.steps import RECORD_COST, STEP_BYTES, Steps
+from kvcluster.support.encoding.deflate import crc32
 
 
 def hash_at(view: ReadView, revision: int) -> Steps[int]:
@@ -46,14 +46,10 @@ def hash_all(view: ReadView) -> Steps[int]:
 
 
 def _update_crc(crc: int, kvs: Sequence[KeyValue]) -> Steps[int]:
-    parts: list[bytes] = []
-    step_bytes = 0
-    for kv in kvs:
-        parts.append(kv.encode_for_hash())
-        step_bytes += len(kv.key) + kv.size_bytes
-        if step_bytes >= STEP_BYTES:
-            crc = crc32(b"".join(parts), crc)
-            yield step_bytes
-            parts, step_bytes = [], 0
-    yield step_bytes
-    return crc32(b"".join(parts), crc)
+    remaining = iter(kvs)
+    while True:
+        encoded, size_bytes = encode_for_hash(remaining, STEP_BYTES)
+        crc = crc32(encoded, crc)
+        yield size_bytes
+        if size_bytes < STEP_BYTES:
+            return crc

@@ -25,11 +25,10 @@ Upstream: api/mvccpb.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from operator import attrgetter
 from struct import Struct
 from typing import Any, Final, NamedTuple
-from zlib import crc32
 
 from kvcluster.mvcc.encoding import (
     CREATED_LOW,
@@ -43,6 +42,7 @@ from kvcluster.mvcc.encoding import (
     encode_key_value,
     splice_event,
 )
+from kvcluster.support.encoding.deflate import crc32
 from kvcluster.support.encoding.packed import MIN_BYTES, Packed
 
 # mvccpb.Event.EventType
@@ -69,6 +69,8 @@ That halves the cost of the next read. For a key of 40 bytes it takes 96 bytes, 
 """
 
 _HASHED: Final = Struct("<IIIqqqq")
+_FIELD_BYTES: Final = (0, *(1 + (bits + 6) // 7 for bits in range(1, 65)))
+"""The size of a tag and a varint, by the number's length in bits. Zero is not written."""
 
 
 class KeyValue:
@@ -98,17 +100,6 @@ class KeyValue:
         """The length of the value."""
         return len(self._value)
 
-    def encode_for_hash(self) -> bytes:
-        """Returns all fields, with the CRC-32 of the value in place of the value."""
-        key, value = self.key, self._value
-        checksum = crc32(value) if isinstance(value, bytes) else value.checksum
-        return (
-            _HASHED.pack(
-                len(key), len(value), checksum, self.create_revision, self.mod_revision, self.version, self.lease
-            )
-            + key
-        )
-
     @property
     def is_packed(self) -> bool:
         return isinstance(self._value, Packed)
@@ -128,10 +119,13 @@ class KeyValue:
     def wire_size_bytes(self) -> int:
         """The length of `wire`."""
         key_bytes, value_bytes = len(self.key), len(self._value)
-        size_bytes = key_bytes + value_bytes
-        for number in (key_bytes, self.create_revision, self.mod_revision, self.version, value_bytes, self.lease):
-            if number:  # a tag and a varint
-                size_bytes += (number.bit_length() + 13) // 7 if number > 0 else 11
+        size_bytes = key_bytes + _FIELD_BYTES[key_bytes.bit_length()]
+        size_bytes += value_bytes + _FIELD_BYTES[value_bytes.bit_length()]
+        size_bytes += _FIELD_BYTES[self.create_revision.bit_length()]
+        size_bytes += _FIELD_BYTES[self.mod_revision.bit_length()]
+        size_bytes += _FIELD_BYTES[self.version.bit_length()]
+        if self.lease:
+            size_bytes += len(LEASE[self.lease])
         return size_bytes
 
     def clear_wire_cache(self) -> None:
@@ -274,6 +268,26 @@ def _wire_for(event: Event, kv: KeyValue, cache: WireCache) -> bytes:
         if len(wire) > SMALL_BYTES:
             cache.add(kv, len(wire))
     return wire
+
+
+def encode_for_hash(kvs: Iterator[KeyValue], max_bytes: int) -> tuple[bytes, int]:
+    """Encodes the next records, each with the CRC-32 of its value in place of the value, until they have `max_bytes`.
+
+    Returns the encoded records, and the size of their keys and values.
+    """
+    pack = _HASHED.pack
+    parts: list[bytes] = []
+    size_bytes = 0
+    for kv in kvs:
+        key, value = kv.key, kv._value
+        key_bytes, value_bytes = len(key), len(value)
+        checksum = crc32(value) if isinstance(value, bytes) else value.checksum
+        parts.append(pack(key_bytes, value_bytes, checksum, kv.create_revision, kv.mod_revision, kv.version, kv.lease))
+        parts.append(key)
+        size_bytes += key_bytes + value_bytes
+        if size_bytes >= max_bytes:
+            break
+    return b"".join(parts), size_bytes
 
 
 def encode_change(kv: KeyValue, prev: KeyValue | None) -> bytes:

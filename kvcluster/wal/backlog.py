@@ -5,13 +5,13 @@ The log since the last snapshot can be larger than the store. If it were loaded 
 
 from __future__ import annotations
 
-import zlib
 from bisect import bisect_left, bisect_right
 from operator import attrgetter
 from typing import NamedTuple
 
 from kvcluster.errors import CorruptLogError
 from kvcluster.raft import Entry, LogCompacted
+from kvcluster.support.encoding.deflate import crc32
 from kvcluster.wal.files import Files
 from kvcluster.wal.frames import split_frames
 from kvcluster.wal.records import LogPosition, decode_changes, decode_segment_header
@@ -76,7 +76,7 @@ class Backlog:
             raise LogCompacted(f"entry {index} is compacted, the first is {self.previous_index + 1}")
         extent = self.extents[self._find_extent(index)]
         data = self._files.read(extent.name, extent.offset, extent.size_bytes)
-        if zlib.crc32(data) != extent.checksum:
+        if crc32(data) != extent.checksum:
             raise CorruptLogError(extent.name, f"changed after byte {extent.offset} since the member started")
         payloads = [payload for payload, _ in split_frames(data, len(data))]
         if not extent.offset:

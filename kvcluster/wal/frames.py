@@ -15,11 +15,11 @@ Upstream: server/storage/wal/encoder.go and decoder.go, which use a different fo
 
 from __future__ import annotations
 
-import zlib
 from collections.abc import Iterator
 from struct import Struct
 
 from kvcluster.errors import CorruptLogError
+from kvcluster.support.encoding.deflate import crc32
 
 SECTOR_BYTES = 512
 """The smallest unit that disks write."""
@@ -32,7 +32,7 @@ _BLANK = bytes(SECTOR_BYTES)
 def encode_frame(payload: bytes, number: int, offset: int) -> bytes:
     """Encodes the frame at byte `offset` of segment `number`."""
     body = payload + bytes(-(_HEADER.size + len(payload)) % SECTOR_BYTES)
-    header = _HEADER.pack(len(payload), _count_blank_sectors(body), zlib.crc32(body), 0)[:-4]
+    header = _HEADER.pack(len(payload), _count_blank_sectors(body), crc32(body), 0)[:-4]
     return header + _checksum(header, number, offset) + body
 
 
@@ -82,7 +82,7 @@ def _validate_frame(data: bytes, number: int, offset: int) -> tuple[str | None, 
     body = data[offset + _HEADER.size : end]
     if end > len(data):
         return "", len(data)
-    if zlib.crc32(body) == checksum:
+    if crc32(body) == checksum:
         return None, end
     return ("", end) if _count_blank_sectors(body) > blank else ("the data does not match its checksum", 0)
 
@@ -103,7 +103,7 @@ def _is_header(data: bytes, number: int, offset: int) -> bool:
 
 
 def _checksum(header: bytes, number: int, offset: int) -> bytes:
-    return zlib.crc32(header, zlib.crc32(_POSITION.pack(number, offset))).to_bytes(4, "little")
+    return crc32(header, crc32(_POSITION.pack(number, offset))).to_bytes(4, "little")
 
 
 def _count_blank_sectors(body: bytes) -> int:

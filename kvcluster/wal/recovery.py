@@ -9,12 +9,12 @@ Upstream: ReadAll in server/storage/wal/wal.go, and repair.go.
 from __future__ import annotations
 
 import re
-import zlib
 from collections.abc import Sequence
 from itertools import chain, groupby
 
 from kvcluster.errors import ConfigError, CorruptLogError
 from kvcluster.raft import Entry, HardState, Snapshot
+from kvcluster.support.encoding.deflate import crc32
 from kvcluster.wal.backlog import Backlog, Extent
 from kvcluster.wal.files import Files
 from kvcluster.wal.frames import SECTOR_BYTES, begins_with_frame, find_complete_size, split_frames
@@ -181,7 +181,7 @@ class Recovery:
                 backlog.add_entries(term, count)
             is_extent_complete = end - start >= self._extent_bytes or end == size_bytes
             if is_extent_complete and backlog.last_index >= first_index:
-                checksum = zlib.crc32(memoryview(data)[start:end])
+                checksum = crc32(memoryview(data)[start:end])
                 backlog.extents.append(Extent(name, start, end - start, checksum, first_index, backlog.last_index))
                 start = end
                 first_index = backlog.last_index + 1

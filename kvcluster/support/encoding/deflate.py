@@ -7,7 +7,7 @@ the other has written, and their checksums are equal. Their compressed bytes dif
 from __future__ import annotations
 
 import zlib
-from collections.abc import Callable
+from collections.abc import Buffer, Callable
 from typing import Protocol
 
 
@@ -19,9 +19,15 @@ class Compressor(Protocol):
     def flush(self, mode: int = ..., /) -> bytes: ...
 
 
+class Checksum(Protocol):
+    """Returns the checksum of the data. `value` is that of the bytes before it."""
+
+    def __call__(self, data: Buffer, value: int = 0, /) -> int: ...
+
+
 compress: Callable[[bytes, int], bytes]
 compressobj: Callable[[int, int, int], Compressor]
-crc32: Callable[[bytes, int], int]
+crc32: Checksum
 decompress: Callable[[bytes], bytes]
 try:
     from isal import isal_zlib

@@ -352,3 +352,15 @@ def test_hash_depends_only_on_the_visible_state():
     other.put(b"a", b"x")
     store.put(b"a", b"y")
     assert store.hash() != other.hash() and store.hash_at(4) == other.hash_at(4)
+
+
+def test_hashes_are_those_of_release_0_1():
+    """Members of different releases compare their hashes while a cluster is upgraded."""
+    store = Store(step_records=7)
+    for number in range(300):
+        store.put(b"k%d" % (number * 7 % 100), b"v" * number**2, lease=number % 3 - 1)
+    txn = store.begin()
+    txn.delete_range(b"k1", b"k3")
+    txn.commit()
+    store.compact(250)
+    assert (store.hash(), store.hash_at(0), store.hash_at(260)) == (4029871216, 996710366, 3394158676)

@@ -24,6 +24,8 @@ BUCKET = 0x01
 
 NO_FREELIST = (1 << 64) - 1
 FIRST_PAGE = 2
+PAUSE_BYTES = 32 * 1024
+"""`BoltWriter.write` yields when it has written this much. A pause after each page would cost a tenth of the time."""
 
 PAGE_HEADER = Struct("<QHHI")  # id, flags, count, overflow
 BRANCH_ELEMENT = Struct("<IIQ")  # position, key size, page
@@ -31,6 +33,7 @@ LEAF_ELEMENT = Struct("<IIII")  # flags, position, key size, value size
 BUCKET_HEADER = Struct("<QQ")  # root page, sequence
 META_BODY = Struct("<IIIIQQQQQ")  # magic, version, page size, flags, root, sequence, freelist, pages, transaction
 CHECKSUM = Struct("<Q")
+_ZEROS = bytes(PAGE_BYTES)
 
 Item = tuple[bytes, bytes]
 
@@ -52,8 +55,9 @@ class BoltWriter:
     To learn them in advance, it first writes the same items with `is_dry`, which builds no other page.
     """
 
-    def __init__(self, *, is_dry: bool = False) -> None:
+    def __init__(self, *, is_dry: bool = False, pause_items: int = 512) -> None:
         self._is_dry = is_dry
+        self._pause_items = pause_items
         self.chunks: list[bytes] = [b""]  # the meta pages; filled in by `finish`
         self._next_page = FIRST_PAGE
         self._buckets: list[Item] = []
@@ -68,18 +72,20 @@ class BoltWriter:
         del self.chunks[1:]
         return pages
 
-    def write(self, name: bytes, items: Iterable[Item | None]) -> Generator[None]:
-        """Writes a bucket. Yields after each item, so that the caller can work incrementally.
+    def write(self, name: bytes, items: Iterable[Item]) -> Generator[int]:
+        """Writes a bucket incrementally.
+
+        It yields after PAUSE_BYTES, or after `pause_items` items: the number of items since the last time.
 
         Args:
             name: The name of the bucket.
-            items: Sorted by key, without duplicates. None makes this generator yield without writing.
+            items: Sorted by key, without duplicates.
         """
-        root = yield from self._write_tree(None if item is None else (0, *item) for item in items)
+        root = yield from self._write_tree(items, 0)
         self._buckets.append((name, BUCKET_HEADER.pack(root, 0)))
 
     def finish(self) -> None:
-        tree = self._write_tree((BUCKET, name, header) for name, header in self._buckets)
+        tree = self._write_tree(self._buckets, BUCKET)
         while True:
             try:
                 next(tree)
@@ -94,29 +100,34 @@ class BoltWriter:
             metas.append(page.ljust(PAGE_BYTES, b"\0"))
         self.chunks[0] = b"".join(metas)
 
-    def _write_tree(self, items: Iterable[tuple[int, bytes, bytes] | None]) -> Generator[None, None, int]:
-        """Writes a B+tree bottom-up, and returns the ID of its root page."""
+    def _write_tree(self, items: Iterable[Item], flags: int) -> Generator[int, None, int]:
+        """Writes a B+tree bottom-up, and returns the ID of its root page. All its elements have these flags."""
         level: list[tuple[bytes, int]] = []  # first key and page of each node
-        node: list[tuple[int, bytes, bytes]] = []
+        node: list[Item] = []
         size = PAGE_HEADER.size
+        element_bytes = LEAF_ELEMENT.size
+        count = written_bytes = 0  # since the last pause
         for item in items:
-            if item is None:
-                yield
-                continue
-            item_size = LEAF_ELEMENT.size + len(item[1]) + len(item[2])
-            if node and size + item_size > PAGE_BYTES:
-                level.append((node[0][1], self._add_leaf(node, size)))
+            key, value = item
+            item_size = element_bytes + len(key) + len(value)
+            if size + item_size > PAGE_BYTES and node:
+                level.append((node[0][0], self._add_leaf(node, size, flags)))
+                written_bytes += size
                 node, size = [], PAGE_HEADER.size
             node.append(item)
             size += item_size
-            yield
+            count += 1
+            if count == self._pause_items or written_bytes >= PAUSE_BYTES:
+                yield count
+                count = written_bytes = 0
         if node or not level:
-            level.append((node[0][1] if node else b"", self._add_leaf(node, size)))
+            level.append((node[0][0] if node else b"", self._add_leaf(node, size, flags)))
+        yield count
         while len(level) > 1:
             children, level = level, []
             for branch in self._branches(children):
                 level.append(branch)
-                yield
+                yield 1
         return level[0][1]
 
     def _branches(self, level: list[tuple[bytes, int]]) -> Generator[tuple[bytes, int]]:
@@ -125,39 +136,41 @@ class BoltWriter:
         for child in level:
             item_size = BRANCH_ELEMENT.size + len(child[0])
             if len(node) >= 2 and size + item_size > PAGE_BYTES:
-                yield node[0][0], self._add_branch(node)
+                yield node[0][0], self._add_branch(node, size)
                 node, size = [], PAGE_HEADER.size
             node.append(child)
             size += item_size
-        yield node[0][0], self._add_branch(node)
+        yield node[0][0], self._add_branch(node, size)
 
-    def _add_leaf(self, node: list[tuple[int, bytes, bytes]], size_bytes: int) -> int:
+    def _add_leaf(self, node: list[Item], size_bytes: int, flags: int) -> int:
         if self._is_dry:
             return self._reserve(size_bytes)
+        pack, element_bytes = LEAF_ELEMENT.pack, LEAF_ELEMENT.size
         headers: list[bytes] = []
         payloads: list[bytes] = []
-        position = len(node) * LEAF_ELEMENT.size  # the offset of the first item from the first element
-        for number, (flags, key, value) in enumerate(node):
-            headers.append(LEAF_ELEMENT.pack(flags, position - number * LEAF_ELEMENT.size, len(key), len(value)))
-            payloads += (key, value)
-            position += len(key) + len(value)
-        return self._add_page(LEAF, len(node), b"".join((*headers, *payloads)))
+        position = len(node) * element_bytes  # the offset of an item from its element
+        for item in node:
+            key_bytes, value_bytes = len(item[0]), len(item[1])
+            headers.append(pack(flags, position, key_bytes, value_bytes))
+            payloads += item
+            position += key_bytes + value_bytes - element_bytes
+        return self._add_page(LEAF, headers, payloads, size_bytes)
 
-    def _add_branch(self, node: list[tuple[bytes, int]]) -> int:
+    def _add_branch(self, node: list[tuple[bytes, int]], size_bytes: int) -> int:
+        if self._is_dry:
+            return self._reserve(size_bytes)
         headers = []
         position = len(node) * BRANCH_ELEMENT.size
-        for number, (key, page) in enumerate(node):
-            headers.append(BRANCH_ELEMENT.pack(position - number * BRANCH_ELEMENT.size, len(key), page))
-            position += len(key)
-        return self._add_page(BRANCH, len(node), b"".join((*headers, *(key for key, _ in node))))
+        for key, page in node:
+            headers.append(BRANCH_ELEMENT.pack(position, len(key), page))
+            position += len(key) - BRANCH_ELEMENT.size
+        return self._add_page(BRANCH, headers, [key for key, _ in node], size_bytes)
 
-    def _add_page(self, flags: int, count: int, body: bytes) -> int:
-        page = self._reserve(PAGE_HEADER.size + len(body))
-        if not self._is_dry:
-            pages = self._next_page - page
-            self.chunks.append(
-                (PAGE_HEADER.pack(page, flags, count, pages - 1) + body).ljust(pages * PAGE_BYTES, b"\0")
-            )
+    def _add_page(self, flags: int, headers: list[bytes], payloads: list[bytes], size_bytes: int) -> int:
+        """Builds a page from the headers of its elements, and their keys and values. `size_bytes` includes its own header."""
+        page = self._reserve(size_bytes)
+        header = PAGE_HEADER.pack(page, flags, len(headers), self._next_page - page - 1)
+        self.chunks.append(b"".join([header, *headers, *payloads, _ZEROS[: -size_bytes % PAGE_BYTES]]))
         return page
 
     def _reserve(self, size_bytes: int) -> int:

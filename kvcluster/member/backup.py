@@ -27,6 +27,7 @@ from kvcluster.apply import State
 from kvcluster.bolt import REVISION, BoltWriter
 from kvcluster.lease import Lease
 from kvcluster.mvcc import HistoryWalk, KeyValue
+from kvcluster.mvcc.encoding import encode_key_value
 from kvcluster.steps import RECORD_COST, STEP_BYTES, Steps
 
 Items = list[tuple[bytes, bytes]]
@@ -55,10 +56,10 @@ class Backup:
         self._work = self._write(state.lessor.sort_leases(self._store.step_records, lambda lease: lease.id % (1 << 64)))
 
     def step(self, budget: int) -> bool:
-        """Handles up to `budget` items. Returns whether there is more to do."""
+        """Handles about `budget` items; it may exceed that by the store's `step_records`. Returns whether there is more to do."""
         remaining_bytes = STEP_BYTES
-        for size_bytes in self._work:
-            budget -= 1
+        for count, size_bytes in self._work:
+            budget -= count
             remaining_bytes -= size_bytes
             if budget <= 0 or remaining_bytes <= 0:
                 return True
@@ -75,23 +76,21 @@ class Backup:
             self._is_capturing = False
             self._store.end_history_walk()
 
-    def _write(self, lease_sorting: Steps[Iterator[Lease]]) -> Iterator[int]:
-        """Yields the size of the pages that each item has completed."""
-        for _ in self._walk.capture():
-            yield 0
+    def _write(self, lease_sorting: Steps[Iterator[Lease]]) -> Iterator[tuple[int, int]]:
+        """Yields the number of items and the size of the pages that it has handled since the last time."""
+        for count in self._walk.capture():
+            yield count, 0
         self._end_capture()
         for _ in self._collect_leases(lease_sorting):
-            yield STEP_BYTES  # each of these is a whole step
-        first_pass, done_bytes = BoltWriter(is_dry=True), 0
-        for _ in self._build_pages(first_pass, _build_filler):
-            yield (size_bytes := first_pass.size_bytes) - done_bytes
-            done_bytes = size_bytes
+            yield 0, STEP_BYTES  # each of these is a whole step
+        first_pass = BoltWriter(is_dry=True, pause_items=self._store.step_records)
+        yield from self._build_pages(first_pass, _build_filler)
         self.size_bytes = first_pass.size_bytes
         self.chunks += first_pass.chunks
-        second_pass = BoltWriter()
-        for pages in self._build_pages(second_pass, attrgetter("wire")):
-            self.chunks += pages
-            yield sum(map(len, pages))
+        second_pass = BoltWriter(pause_items=self._store.step_records)
+        for progress in self._build_pages(second_pass, attrgetter("wire")):
+            self.chunks.append(b"".join(second_pass.take_pages()))
+            yield progress
         assert second_pass.chunks == first_pass.chunks, "both passes must build the same file"
 
     def _collect_leases(self, sorting: Steps[Iterator[Lease]]) -> Steps[None]:
@@ -100,28 +99,30 @@ class Backup:
             self._leases += leases
             yield RECORD_COST * len(leases)
 
-    def _build_pages(self, writer: BoltWriter, encode: Callable[[KeyValue], bytes]) -> Iterator[list[bytes]]:
-        """Writes all buckets, and yields the pages that each item has completed."""
-        buckets: dict[bytes, Iterable[tuple[bytes, bytes] | None]] = dict(self._small)
+    def _build_pages(self, writer: BoltWriter, encode: Callable[[KeyValue], bytes]) -> Iterator[tuple[int, int]]:
+        """Writes all buckets. It yields as `_write` does."""
+        buckets: dict[bytes, Iterable[tuple[bytes, bytes]]] = dict(self._small)
         buckets[b"key"] = self._versions(encode)
         buckets[b"lease"] = (_lease(lease.id, lease.ttl_s) for lease in self._leases)
+        done_bytes = writer.size_bytes
         for name in sorted(buckets):
-            for _ in writer.write(name, buckets[name]):
-                yield writer.take_pages() if len(writer.chunks) > 1 else []
+            for count in writer.write(name, buckets[name]):
+                yield count, writer.size_bytes - done_bytes
+                done_bytes = writer.size_bytes
         writer.finish()
-        yield writer.take_pages()
+        yield 0, writer.size_bytes - done_bytes
 
-    def _versions(self, encode: Callable[[KeyValue], bytes]) -> Iterator[tuple[bytes, bytes] | None]:
-        for version in self._walk.versions():
-            if version is None:
-                yield None
-                continue
-            sub_revision, kv = version
-            key = REVISION.pack(kv.mod_revision, b"_", sub_revision)
+    def _versions(self, encode: Callable[[KeyValue], bytes]) -> Iterator[tuple[bytes, bytes]]:
+        pack = REVISION.pack
+        revision = sub_revision = 0
+        for kv in self._walk.versions():
+            sub_revision = sub_revision + 1 if kv.mod_revision == revision else 0
+            revision = kv.mod_revision
+            key = pack(revision, b"_", sub_revision)
             if kv.version:
                 yield key, encode(kv)
             else:
-                yield key + b"t", pb.KeyValue(key=kv.key).SerializeToString()
+                yield key + b"t", encode_key_value(kv.key, b"", 0, 0, 0, 0)
 
 
 def _build_filler(kv: KeyValue) -> bytes:

@@ -357,7 +357,7 @@ class Store:
         Delays physical compaction until `end_history_walk`. Several walks may run at the same time.
         """
         self._holds += 1
-        return HistoryWalk(self._index, self._history, self.revision, self.compacted_revision, self.step_records)
+        return HistoryWalk(self._index, self.view())
 
     def end_history_walk(self) -> None:
         self._holds -= 1

@@ -178,7 +178,7 @@ def test_a_history_walk_finds_each_version_once_although_keys_change_meanwhile()
         store.compact(store.revision)
         store.compact_step()
     store.end_history_walk()
-    assert [kv.mod_revision for _, kv in filter(None, walk.versions())] == list(range(2, 202))
+    assert [kv.mod_revision for kv in walk.versions()] == list(range(2, 202))
 
 
 def test_reading_a_history_continues_if_a_snapshot_replaces_the_store():
@@ -197,7 +197,7 @@ def test_reading_a_history_continues_if_a_snapshot_replaces_the_store():
     list(steps)
     store.end_history_walk()
     store.finish_compaction()
-    assert list(walk.versions()) == expected and len(list(filter(None, expected))) == 1000
+    assert list(walk.versions()) == expected and len(expected) == 1000
     while store.compact_step():
         pass
 

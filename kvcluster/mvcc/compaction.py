@@ -85,16 +85,20 @@ class Compaction:
 def drop_records(history: EventHistory, end: int, budget: int) -> dict[bytes, int]:
     """Drops up to `budget` records below revision `end` from the front of the history.
 
-    Returns a dict that maps the key of each dropped record to its last dropped revision.
+    Returns the keys that have versions to free, each with its last dropped revision. A record that created its key frees
+    nothing: if a tombstone precedes it, that tombstone is a record of the history too.
     """
     changed: dict[bytes, int] = {}
     remaining, size_bytes = budget, 0
     revision = history.first
     for item in history.items(revision, min(budget, end - revision)):
-        is_split = isinstance(item, list) and len(item) > remaining
-        kvs = records_of(item)[-remaining:] if is_split else records_of(item)
+        kvs = records_of(item)
+        is_split = len(kvs) > remaining and isinstance(item, list)
+        if is_split:
+            kvs = kvs[-remaining:]
         for kv in kvs:
-            changed[kv.key] = revision
+            if kv.version != 1:
+                changed[kv.key] = revision
             size_bytes += kv.size_bytes
         remaining -= len(kvs)
         if is_split:

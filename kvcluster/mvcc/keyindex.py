@@ -76,12 +76,12 @@ def count_superseded(versions: Versions, revision: int) -> int:
     The newest version at or below `revision` is kept. A tombstone is dropped, unless it is exactly at `revision` (as in
     etcd 3.4.34 and 3.5.16).
     """
-    position = 0
+    count = 0
     for kv in as_list(versions):  # linear, not binary: the work is proportional to what is dropped
         if kv.mod_revision > revision:
             break
-        position += 1
-    if not position:
-        return 0
-    newest = as_list(versions)[position - 1]
-    return position if not newest.version and newest.mod_revision < revision else position - 1
+        count += 1
+        newest = kv
+    if count and (newest.version or newest.mod_revision == revision):
+        count -= 1
+    return count

@@ -192,6 +192,16 @@ def test_a_compaction_step_does_a_limited_amount_of_work(monkeypatch: pytest.Mon
 
 
 @pytest.mark.pure
+def test_a_compaction_does_not_look_up_keys_that_were_only_created(monkeypatch: pytest.MonkeyPatch):
+    store = Store()
+    for number in range(100):
+        store.put(b"k%d" % number, b"")
+    store.put(b"k7", b"changed")
+    store.compact(store.revision)
+    assert CutCounter(monkeypatch).count(store.finish_compaction) == (1, 1)
+
+
+@pytest.mark.pure
 def test_a_compaction_step_frees_a_limited_number_of_bytes(monkeypatch: pytest.MonkeyPatch):
     monkeypatch.setattr(compaction, "MAX_STEP_BYTES", 1000)
     store = Store()

@@ -8,6 +8,7 @@ Upstream: server/etcdserver/api/v3rpc/key.go.
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections.abc import Collection
 from itertools import accumulate
 from typing import Final
 
@@ -106,16 +107,19 @@ class _Deletes:
             self.intervals += intervals
             self._begins = None
 
-    def contains(self, key: bytes) -> bool:
-        """Whether `key` is in a deleted range: the ranges that begin at or before it are checked by their greatest end."""
-        if not self.intervals:
+    def contains_any(self, keys: Collection[bytes]) -> bool:
+        """Whether a key is in a deleted range: the ranges that begin at or before it are checked by their greatest end."""
+        if not self.intervals or not keys:
             return False
         if self._begins is None:
             self.intervals.sort()
             self._begins = [begin for begin, _ in self.intervals]
             self._furthest_ends = list(accumulate((end for _, end in self.intervals), max))
-        at = bisect_right(self._begins, key)
-        return at > 0 and self._furthest_ends[at - 1] > key
+        for key in keys:
+            at = bisect_right(self._begins, key)
+            if at > 0 and self._furthest_ends[at - 1] > key:
+                return True
+        return False
 
 
 def _check_overlaps(ops: list[Op]) -> tuple[dict[bytes, None], list[Interval]]:
@@ -128,17 +132,18 @@ def _check_overlaps(ops: list[Op]) -> tuple[dict[bytes, None], list[Interval]]:
     puts: dict[bytes, None] = {}
     deletes = _Deletes([])
     nested: list[tuple[dict[bytes, None], list[Interval]]] = []
+    own_keys: list[bytes] = []
     for kind, request in ops:
-        if kind == DELETE_RANGE:
+        if kind == PUT:
+            own_keys.append(request.key)
+        elif kind == DELETE_RANGE:
             deletes.add([_interval(request.key, request.range_end)])
         elif kind == TXN:
             nested.append(_merge_branches(request))
     for nested_puts, nested_deletes in nested:
         _add_puts(puts, nested_puts, deletes)
         deletes.add(nested_deletes)
-    for kind, request in ops:
-        if kind == PUT:
-            _add_puts(puts, {request.key: None}, deletes)
+    _add_puts(puts, own_keys, deletes)
     return puts, deletes.intervals
 
 
@@ -148,11 +153,11 @@ def _merge_branches(plan: TxnPlan) -> tuple[dict[bytes, None], list[Interval]]:
     return success_puts | failure_puts, success_deletes + failure_deletes
 
 
-def _add_puts(puts: dict[bytes, None], more: dict[bytes, None], deletes: _Deletes) -> None:
-    for key in more:
-        if key in puts or deletes.contains(key):
-            raise DuplicateKeyError
-    puts.update(more)
+def _add_puts(puts: dict[bytes, None], keys: Collection[bytes], deletes: _Deletes) -> None:
+    expected_count = len(puts) + len(keys)
+    puts.update(dict.fromkeys(keys))
+    if len(puts) < expected_count or deletes.contains_any(keys):
+        raise DuplicateKeyError
 
 
 def _interval(key: bytes, range_end: bytes) -> Interval:

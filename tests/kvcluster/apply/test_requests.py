@@ -28,7 +28,13 @@ COMPARES = st.builds(
     ) | st.fixed_dictionaries({"value": KEYS}),
     key=KEYS, range_end=st.just(b"") | KEYS, target=st.integers(0, 200), result=st.integers(0, 200),
 )  # fmt: skip
-OPS = st.builds(pb.RequestOp, request_put=PUTS) | st.builds(pb.RequestOp, request_range=READS) | st.just(pb.RequestOp())
+DELETES = st.builds(pb.DeleteRangeRequest, key=KEYS, range_end=st.just(b"") | KEYS, prev_kv=st.booleans())
+OPS = st.one_of(
+    st.builds(pb.RequestOp, request_put=PUTS),
+    st.builds(pb.RequestOp, request_range=READS),
+    st.builds(pb.RequestOp, request_delete_range=DELETES),
+    st.just(pb.RequestOp()),
+)
 TXNS = st.builds(
     pb.TxnRequest, compare=st.lists(COMPARES, max_size=3), success=st.lists(OPS, max_size=3), failure=st.lists(OPS, max_size=3)
 )  # fmt: skip
@@ -47,7 +53,7 @@ def plain(request: Any) -> Any:
         request = pb.RangeRequest(**{name: getattr(request, name) for name in names})
     if hasattr(request, "compares"):
         branches = [[(kind, plain(each)) for kind, each in ops] for ops in (request.success, request.failure)]
-        return (list(request.compares), branches, request.has_nested)
+        return (list(request.compares), branches, request.has_nested, request.writes)
     return request
 
 

@@ -15,7 +15,7 @@ from aiohttp import hdrs, web
 from kvcluster.server.http.exchange import Exchange, Pieces
 from kvcluster.server.http.http_rules import has_token, parse_path
 from kvcluster.server.http.metering import RequestMeter
-from kvcluster.server.http.plain_http import Request
+from kvcluster.server.http.plain_http import Request, Response
 from kvcluster.wire import Backlog, ServerBacklog
 
 GO_BUFFER_BYTES = 2048
@@ -27,7 +27,7 @@ class Http1Exchange(Exchange):
 
     Attributes:
         incoming: aiohttp's request.
-        response: What aiohttp's handler must return if the response was streamed.
+        response: The response, if it is streamed.
     """
 
     response: web.StreamResponse
@@ -42,6 +42,12 @@ class Http1Exchange(Exchange):
         super().__init__(head, incoming.remote or "", Backlog(backlog, backlog.limit_bytes))
         self.incoming = incoming
         self._meter = meter
+
+    def build_response(self, response: Response | None) -> web.StreamResponse:
+        """Returns what aiohttp's handler must return for a complete response, or for None after a streamed one."""
+        if response is None:
+            return self.response
+        return web.Response(status=response.status, headers=response.headers, body=response.body)
 
     def body_chunks(self) -> AsyncIterator[bytes]:
         transport = self.incoming.transport

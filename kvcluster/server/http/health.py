@@ -70,7 +70,7 @@ class HealthChecks:
         if error is None:
             error = await self.wait_for_storage()
         if error is None:
-            return _health_response("")
+            return _HEALTHY
         return _health_response("RAFT NO LEADER" if isinstance(error, NoLeaderError) else f"RANGE ERROR:{error}")
 
     async def _serve_probe(self, names: Sequence[str], excluded: Sequence[str], is_verbose: bool) -> Response:
@@ -133,3 +133,6 @@ class HealthChecks:
 def _health_response(reason: str) -> Response:
     text = json.dumps({"health": "false" if reason else "true", "reason": reason}, separators=(",", ":"))
     return Response(503 if reason else 200, PLAIN_TEXT, text.encode())
+
+
+_HEALTHY = _health_response("")

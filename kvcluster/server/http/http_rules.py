@@ -8,6 +8,7 @@ from __future__ import annotations
 import posixpath
 import re
 import string
+from functools import lru_cache
 from urllib.parse import quote, unquote
 
 from kvcluster.server.http.plain_http import Request, Response
@@ -51,6 +52,7 @@ def _escape(path: str) -> str:
     return quote(path, safe=_PATH_PUNCTUATION, errors="surrogateescape")
 
 
+@lru_cache(maxsize=64)  # the targets repeat, and every request needs its path twice
 def _escaped_path(target: str) -> str:
     """Returns the path that Go's router sees. "#" is an ordinary character, and /v3beta/ has become /v3/."""
     path = _SCHEME_AND_HOST.sub("", target).partition("?")[0]

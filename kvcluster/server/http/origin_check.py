@@ -14,6 +14,7 @@ Upstream: the access controller of server/embed/serve.go.
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import lru_cache
 from ipaddress import IPv4Address, IPv6Address, ip_address
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
@@ -118,6 +119,7 @@ def _parse_ip_address(host: str) -> IPv4Address | IPv6Address | None:
         return None
 
 
+@lru_cache(maxsize=64)  # every request asks twice, and parsing an address takes a twentieth of a small request
 def _is_loopback(host: str) -> bool:
     address = _parse_ip_address(host)
     return address is not None and address.is_loopback

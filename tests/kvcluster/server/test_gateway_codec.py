@@ -87,3 +87,15 @@ def test_a_request_that_the_tables_accept_is_read_as_by_the_general_path(
             assert payload == gateway_json.parse_request(request_class, document), document
             accepted += 1
     assert accepted > 10
+
+
+@pytest.mark.parametrize("innermost", [{}, {"success": [{"request_put": {"key": "YQ=="}}]}])
+def test_the_tables_read_five_levels_of_transactions(monkeypatch: pytest.MonkeyPatch, innermost: dict[str, Any]):
+    monkeypatch.setattr(gateway_json, "read_canonical", lambda request_class, document: None)
+    document = innermost
+    for _ in range(4):
+        document = {"success": [{"request_txn": document}]}
+        assert read_canonical(pb.TxnRequest, document) == gateway_json.parse_request(pb.TxnRequest, document)
+    for _ in range(2):
+        document = {"success": [{"request_txn": document}]}
+    assert read_canonical(pb.TxnRequest, document) is None

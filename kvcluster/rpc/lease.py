@@ -139,7 +139,7 @@ class LeaseService:
         ordered = yield from member.lessor.sort_leases(member.config.step_records)
         for leases in batched(ordered, member.config.step_records, strict=False):
             self._check_readable(call, leases)
-            statuses = [pb.LeaseStatus(ID=lease.id) for lease in leases]
+            statuses = [{"ID": lease.id} for lease in leases]  # a message for each would take twice as long
             pieces.append(pb.LeaseLeasesResponse(leases=statuses).SerializeToString())
             yield RECORD_COST * len(leases)
         call.respond(*pieces)

@@ -63,15 +63,17 @@ def test_synced_watcher_takes_two_calls_per_event(bench: Bench) -> None:
 
     def calls_of_a_put(watchers: int) -> int:
         stream = bench.watch()
+        key = b"k%03d" % watchers
         for _ in range(watchers):
-            stream.create(b"k")
-        event = bench.member.store.put(b"k", b"v", 0)
+            stream.create(key)
+        event = bench.member.store.put(key, b"v", 0)
         hub = bench.member.hub
         names = calls_of(lambda: (hub.publish(bench.member.store.revision, (event,)), hub.flush()), "kvcluster")
         assert len(stream.responses()) == watchers
         stream.handler.on_cancel()
         return len(names)
 
+    calls_of_a_put(1)  # fills the caches of the encoder, which depend on the earlier tests
     assert (calls_of_a_put(110) - calls_of_a_put(10)) / 100 <= 2
 
 

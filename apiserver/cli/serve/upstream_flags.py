@@ -111,7 +111,7 @@ UPSTREAM_FLAGS: dict[str, UpstreamFlag] = {
     "secure-port": HONORED,
     "tls-cert-file": HONORED,
     "tls-cipher-suites": _rejected("the cipher suites are those of Python's ssl module"),
-    "tls-curve-preferences": _rejected("the curves are those of Python's ssl module"),  # since 1.36
+    "tls-curve-preferences": _rejected("the curves are always the defaults of kube-apiserver"),  # since 1.36
     "tls-min-version": HONORED,
     "tls-private-key-file": HONORED,
     "tls-sni-cert-key": _rejected("there is one serving certificate, that of --tls-cert-file"),

@@ -27,7 +27,7 @@ from apiserver.server.assembly.cert_dir import FRONT_PROXY_CA, CertDir, generate
 from apiserver.server.assembly.identity import PROXY_NAME, ServerIdentity
 from kvcluster.support.files.user_files import read_file
 from kvcluster.support.security.pki import KeyPair, issue_client, issue_serving
-from kvcluster.support.security.tls import explain_rejections
+from kvcluster.support.security.tls import explain_rejections, use_groups_of_go
 from kvcluster.support.security.trust import load_ca_bundle, load_certificate, split_certificates
 
 SERVICE_NAMES = ("kubernetes.default", "kubernetes.default.svc", "kubernetes.default.svc.cluster.local")
@@ -80,6 +80,7 @@ class ApiServerTls:
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         # The clients of Kubernetes resume no TLS sessions, and OpenSSL parses the client's certificate again for each ticket.
         self.context.num_tickets = 0
+        use_groups_of_go(self.context)
         self.context.minimum_version = (
             ssl.TLSVersion.TLSv1_3 if config.tls_min_version == "VersionTLS13" else ssl.TLSVersion.TLSv1_2
         )

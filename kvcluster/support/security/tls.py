@@ -28,6 +28,8 @@ from kvcluster.support.timing import unpatched
 log = logging.getLogger(__name__)
 
 ALPN = ["h2", "http/1.1"]
+_CURVES = "X25519:P-256:P-384:P-521"
+_POST_QUANTUM_GROUPS = "X25519MLKEM768:SecP256r1MLKEM768:SecP384r1MLKEM1024"
 """The ALPN protocols, in etcd's order of preference. A proxy that offers both needs h2 to pass gRPC on."""
 RELOAD_TICKS = 10
 """The number of ticks between checks for changed files of the peer port.
@@ -141,12 +143,25 @@ def _half_close(connection: socket.socket) -> None:
         connection.shutdown(socket.SHUT_WR)
 
 
+def use_groups_of_go(context: ssl.SSLContext) -> None:
+    """Gives a server the key exchanges of Go's crypto/tls. It prefers a post-quantum one, and else takes the client's curve.
+
+    The configuration of a host's OpenSSL may instead make a client start again with P-384, which doubles the CPU time of
+    the handshake. That configuration stays in effect only if OpenSSL lacks one of the curves, as it may in FIPS mode.
+    """
+    for groups in (f"{_POST_QUANTUM_GROUPS}/{_CURVES}", _CURVES):  # the first needs OpenSSL 3.5
+        with suppress(ssl.SSLError):
+            context.set_groups(groups)
+            return
+
+
 def build_server_context(files: TlsFiles) -> Any:
     """Builds the TLS context of a server. Raises ConfigError."""
     from kvcluster.support.security.trust import load_ca_bundle
 
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.set_alpn_protocols(ALPN)
+    use_groups_of_go(context)
     _set_versions(context, files)
     _load_chain(context, files.cert_file, files.key_file, files.prefix)
     if files.trusted_ca_file:

@@ -505,3 +505,18 @@ async def test_tokens_have_the_configured_audiences_and_maximum_lifetime(start):
     _, response = await call(server, ADMIN_USER, "POST", TOKENS, token_request(expirationSeconds=86400))
     claims = jwt.decode(response["status"]["token"], options={"verify_signature": False})
     assert (claims["aud"], claims["exp"] - claims["iat"]) == (["shop"], 7200)
+
+
+@pytest.mark.parametrize(("offered", "chosen"), [("X25519:P-384", "x25519"), ("P-384", "secp384r1")])
+def test_the_server_takes_the_curve_of_the_client_whatever_the_host_prefers(offered: str, chosen: str):
+    tls = ApiServerTls(AccessConfig(tls=True), "127.0.0.1")
+    context = trusting(tls.identity.ca)
+    context.set_groups(offered)
+    to_server, to_client = ssl.MemoryBIO(), ssl.MemoryBIO()
+    client = context.wrap_bio(to_client, to_server, server_hostname="localhost")
+    server = tls.context.wrap_bio(to_server, to_client, server_side=True)
+    for side in (client, server):
+        with pytest.raises(ssl.SSLWantReadError):
+            side.do_handshake()
+    client.do_handshake()  # after one round trip
+    assert client.group().lower() == chosen

@@ -17,8 +17,8 @@ from collections.abc import Iterator
 from itertools import chain
 from typing import Final
 
-BLOCK_KEYS: Final = 2000
-"""A larger block is split, as in SortedList. An insertion moves half of a block's pointers, and a count visits each block."""
+BLOCK_KEYS: Final = 1000
+"""A larger block is split. An insertion moves half of a block's pointers, and a count visits each block."""
 
 
 class SortedKeys[Value]:
@@ -47,8 +47,9 @@ class SortedKeys[Value]:
         position = len(block)
         if block and key < block[-1]:  # checked first, because keys are often created in ascending order
             position = bisect_left(block, key)
-        block.insert(position, key)
-        self._values[number].insert(position, value)
+        # In CPython 3.15, `insert` moves the items one by one, which takes twice as long as assigning a slice.
+        block[position:position] = (key,)
+        self._values[number][position:position] = (value,)
         self._count += 1
         if len(block) > self._block_keys:
             self._split(number)

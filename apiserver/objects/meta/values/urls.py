@@ -9,7 +9,7 @@ import re
 from base64 import urlsafe_b64decode
 from typing import NamedTuple
 from urllib.parse import quote as percent_encode
-from urllib.parse import unquote, unquote_plus, unquote_to_bytes
+from urllib.parse import unquote, unquote_to_bytes
 
 from apiserver.features import is_enabled
 from apiserver.objects.meta.codec import go_quote
@@ -164,8 +164,16 @@ def split_query(query: str) -> tuple[list[tuple[str, str]], list[str]]:
             dropped.append(parameter)
         elif parameter:
             name, _, value = parameter.partition("=")
-            pairs.append((unquote_plus(name), unquote_plus(value)))
+            pairs.append((_unescape_query(name), _unescape_query(value)))
     return pairs, dropped
+
+
+def _unescape_query(text: str) -> str:
+    """Works like `unquote_plus`, which takes several times as long, because it first splits off what is not ASCII."""
+    text = text.replace("+", " ")
+    if "%" not in text:
+        return text
+    return unquote_to_bytes(text).decode(errors="replace") if text.isascii() else unquote(text)
 
 
 def decode_base64url(text: str) -> bytes:

@@ -54,8 +54,11 @@ from kvcluster.support.process.architecture import architecture
 from kvcluster.support.steps import Steps
 
 YEAR = timedelta(days=365)
-OPENAPI_STEP_COST = 512 * 1024
-"""The cost after which the work on an OpenAPI document gives way: one or two milliseconds, as LongWork expects of a step."""
+OPENAPI_STEP_COST = 192 * 1024
+"""The cost after which the work on an OpenAPI document gives way: less than a millisecond.
+
+That is shorter than the step of a list, because a small write waits for up to two steps, and a document is built only once.
+"""
 OPENID_PATH, KEYS_PATH = "/.well-known/openid-configuration", "/openid/v1/jwks"
 
 

@@ -368,6 +368,11 @@ class StoreWatch:
                     self._waiting = [waiter for waiter in self._waiting if waiter[1] is not future]
         return True
 
+    @property
+    def is_remote(self) -> bool:
+        """Whether the store is in another process, so that confirming a cached object always takes a round trip."""
+        return self._find_revision is None
+
     def is_current(self, key: bytes, revision: int) -> bool:
         """Returns whether `revision` is the newest revision of a key. Returns False if that is unknown without waiting."""
         if self._find_revision is None or self._local_reads % YIELD_EVERY == 0:

@@ -338,6 +338,13 @@ class WatchCache:
         stored = self.find(namespace, name) if self.is_listed else None
         return stored if stored is not None and self.store_watch.is_current(stored.key, stored.revision) else None
 
+    def guess_newest(self, namespace: str, name: str) -> Stored | None:
+        """Returns an object that is probably current, if `read` would have to ask a remote store. Otherwise returns None."""
+        if not (self.is_listed and self.store_watch.is_remote and self.store_watch.is_open):
+            return None
+        stored = self.find(namespace, name)
+        return None if stored is None else self._written.get(stored.key, stored)
+
     def as_uncached(self, request: PageRequest) -> PageRequest:
         """Returns the request that gets what a read of the store would. Kubernetes reads Events that way.
 

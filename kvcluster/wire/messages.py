@@ -31,6 +31,9 @@ MAX_SHARED_BYTES: Final = 4096
 Four of them fill a frame of the default size, so sharing would save few frames above it.
 """
 
+MIN_PIECE_BYTES: Final = 1024
+"""A smaller piece of an incomplete message is joined with the next one, so that tiny frames cannot multiply its memory."""
+
 _MESSAGE_PREFIX: Final = struct.Struct(">BI").pack
 """gRPC's five bytes before a message: compressed flag and length."""
 
@@ -48,66 +51,88 @@ class InvalidMessage(Exception):
         self.code = code
 
 
+class PartialMessage:
+    """The received part of a message. Its length includes the prefix.
+
+    The pieces are joined only once. A buffer that grows would be copied again and again while several streams take turns.
+
+    Attributes:
+        missing_bytes: The bytes that the message lacks. It is 0 while the prefix is incomplete, which is then the only piece.
+    """
+
+    __slots__ = ("pieces", "size_bytes", "missing_bytes")
+
+    def __init__(self, piece: bytes, size_bytes: int, missing_bytes: int) -> None:
+        self.pieces = [piece]
+        self.size_bytes = size_bytes
+        self.missing_bytes = missing_bytes
+
+    def __len__(self) -> int:
+        return self.size_bytes
+
+
 class MessageStream(Http2Stream):
-    """A stream of gRPC messages. `partial` has the bytes of an incomplete message that have been received."""
+    """A stream of gRPC messages. `partial` is the incomplete message, if a part of one has been received."""
 
     __slots__ = ("partial",)
 
     def __init__(self, id: int = 0, send_window: int = DEFAULT_WINDOW, receive_window: int = DEFAULT_WINDOW) -> None:
         Http2Stream.__init__(self, id, send_window, receive_window)
-        self.partial: bytearray | None = None
+        self.partial: PartialMessage | None = None
 
     @property
     def missing_bytes(self) -> int:
         """The number of bytes that the incomplete message lacks. It is 0 if there is none, or its size is not known yet."""
-        partial = self.partial
-        if partial is None or len(partial) < 5:
-            return 0
-        size: int = _PREFIX(partial)[1]
-        return 5 + size - len(partial)
+        return 0 if self.partial is None else self.partial.missing_bytes
 
     def receive_data(self, data: bytes, max_bytes: int, is_encoded: bool = False) -> list[bytes]:
         """Adds received data and returns the complete messages. Raises InvalidMessage.
 
         With `is_encoded`, messages may be compressed, and keep their prefix for compression.decompress_message.
         """
-        partial = self.partial
+        partial, size = self.partial, len(data)
         if partial is None:
-            size = len(data)
             if size >= 5 and int.from_bytes(data[1:5], "big") == size - 5 <= max_bytes and not data[0]:
                 return [data if is_encoded else data[5:]]
-            messages, at = _split(data, max_bytes, is_encoded)
-            if at < size:
-                self.partial = bytearray(data[at:])
-            return messages
-        partial += data
-        messages, at = _split(partial, max_bytes, is_encoded)
-        del partial[:at]
-        if not partial:
-            self.partial = None
+            return self._split(data, 0, max_bytes, is_encoded)
+        pieces, missing = partial.pieces, partial.missing_bytes
+        if size < missing:
+            if len(pieces[-1]) < MIN_PIECE_BYTES:
+                pieces[-1] += data
+            else:
+                pieces.append(data)
+            partial.size_bytes += size
+            partial.missing_bytes = missing - size
+            return []
+        self.partial = None
+        if not missing:
+            return self._split(pieces[0] + data, 0, max_bytes, is_encoded)
+        pieces.append(data[:missing])
+        return [b"".join(pieces), *self._split(data, missing, max_bytes, is_encoded)]
+
+    def _split(self, data: bytes, at: int, max_bytes: int, is_encoded: bool) -> list[bytes]:
+        """Returns the complete messages that begin at `at`, and keeps what follows them in `partial`."""
+        messages: list[bytes] = []
+        end = len(data)
+        while end - at >= 5:
+            compressed, size = _PREFIX(data, at)
+            if compressed > 1:
+                raise InvalidMessage(codes.INTERNAL, f"grpc: received unexpected payload format {compressed}")
+            if compressed and not is_encoded:
+                raise InvalidMessage(codes.INTERNAL, "grpc: compressed flag set with identity or empty encoding")
+            if size > max_bytes:
+                details = f"grpc: received message larger than max ({size} vs. {max_bytes})"
+                raise InvalidMessage(codes.RESOURCE_EXHAUSTED, details)
+            stop = at + 5 + size
+            message = data[at if is_encoded else at + 5 : stop]
+            if stop > end:
+                self.partial = PartialMessage(message, end - at, stop - end)
+                return messages
+            messages.append(message)
+            at = stop
+        if at < end:
+            self.partial = PartialMessage(data[at:], end - at, 0)
         return messages
-
-
-def _split(data: bytes | bytearray, max_bytes: int, is_encoded: bool) -> tuple[list[bytes], int]:
-    """Returns the complete messages at the beginning, and the position after them."""
-    messages: list[bytes] = []
-    at, end = 0, len(data)
-    while end - at >= 5:
-        compressed, size = _PREFIX(data, at)
-        if compressed > 1:
-            raise InvalidMessage(codes.INTERNAL, f"grpc: received unexpected payload format {compressed}")
-        if compressed and not is_encoded:
-            raise InvalidMessage(codes.INTERNAL, "grpc: compressed flag set with identity or empty encoding")
-        if size > max_bytes:
-            details = f"grpc: received message larger than max ({size} vs. {max_bytes})"
-            raise InvalidMessage(codes.RESOURCE_EXHAUSTED, details)
-        at += 5
-        if end - at < size:
-            return messages, at - 5
-        start = at - 5 if is_encoded else at
-        messages.append(memoryview(data)[start : at + size].tobytes())  # a slice of a bytearray would be a second copy
-        at += size
-    return messages, at
 
 
 def send_message(outbox: Outbox, stream: Http2Stream, chunks: Sequence[bytes], *, end_stream: bool = False) -> None:

@@ -6,7 +6,7 @@ A request is a frame template with a new stream id. Its response is recognized b
     HEADERS (a known block, 200)  ─▶  DATA (one whole message)  ─▶  HEADERS (a known block, status OK)
 
 At any other frame, the call is *adopted*: it gets its ClientStream, and the connection handles it like every other call. For
-an ordinary stream, the shortcut takes only a DATA frame that is one whole message, and needs no WINDOW_UPDATE. So
+an ordinary stream, the shortcut takes only a DATA frame that does not end the stream, and needs no WINDOW_UPDATE. So
 errors, resets, GOAWAY, flow control and the state of HPACK have one implementation, in client.py and http2.py.
 """
 
@@ -111,19 +111,23 @@ class Pipeline:
             at = stop
             if length > DEFAULT_FRAME_SIZE or not http2._is_between_blocks:
                 pass  # the connection reports the error, or continues its header block
-            elif kind == DATA and not flags and length >= 5 and _READ_MESSAGE_LENGTH(data, start)[0] == length - 5:
+            elif kind == DATA and not flags and length >= 5:
                 stream = streams.get(stream_id)
-                if data[start]:  # the message is compressed
-                    pass
-                elif stream is None:
-                    if stream_id in tokens and stream_id not in responses:
+                is_whole_message = (
+                    _READ_MESSAGE_LENGTH(data, start)[0] == length - 5 and not data[start]
+                )  # uncompressed
+                if stream is None:
+                    if is_whole_message and stream_id in tokens and stream_id not in responses:
                         http2._receive_window -= length
                         responses[stream_id] = data[start + 5 : stop]
                         continue
-                elif stream._on_message and stream.partial is None and stream.receive_window - length >= half_window:
+                elif stream._on_message and stream.receive_window - length >= half_window:
                     http2._receive_window -= length
                     stream.receive_window -= length
-                    stream._on_message(data[start + 5 : stop])
+                    if is_whole_message and stream.partial is None:
+                        stream._on_message(data[start + 5 : stop])
+                    else:
+                        self._connection.on_data(stream, data[start:stop], False)
                     continue
             elif kind == HEADERS and stream_id in tokens and (headers := known_blocks.get(data[start:stop])):
                 if flags == END_HEADERS and headers.http_status == b"200":

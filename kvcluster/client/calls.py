@@ -99,8 +99,8 @@ class UnaryCalls(Client):
 
     @checked
     async def put(self, key: bytes, value: bytes, *, lease: int = 0, prev_kv: bool = False) -> PutResult:
-        request = pb.PutRequest(key=key, value=value, lease=lease, prev_kv=prev_kv)
-        response = pb.PutResponse.FromString(await self._send("KV/Put", request))
+        payload = codec.encode_put(key, value, lease, prev_kv)
+        response = pb.PutResponse.FromString(await self._call("/etcdserverpb.KV/Put", payload, is_read=False))
         return codec.decode_put(response, response.header.revision)
 
     async def delete(

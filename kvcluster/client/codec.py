@@ -9,6 +9,8 @@ Upstream: client/v3/op.go and compare.go.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
+from itertools import repeat
+from operator import attrgetter
 
 from kvcluster import pb
 from kvcluster.client.interface import (
@@ -32,6 +34,7 @@ from kvcluster.client.interface import (
     TxnResult,
 )
 from kvcluster.support.configuration.arguments import check_call
+from kvcluster.support.encoding.varints import encode_varint
 
 _RESULTS = {"==": pb.Compare.EQUAL, "!=": pb.Compare.NOT_EQUAL, ">": pb.Compare.GREATER, "<": pb.Compare.LESS}
 _TARGETS = {
@@ -42,9 +45,13 @@ _TARGETS = {
     "lease": (pb.Compare.LEASE, "lease"),
 }
 _DELETE = pb.Event.DELETE
+# The first bytes of two fields of a PutRequest.
+_KEY_TAG = b"\x0a"
+_VALUE_TAG = b"\x12"
 
 # For speed: takes a third of the time of KeyValue(...), which runs a Python function per record.
 _new_tuple = tuple.__new__
+_read_key_value = attrgetter(*KeyValue._fields)  # the message has the same names
 
 
 # -- requests -------------------------------------------------------------------------------------------------------
@@ -57,6 +64,12 @@ def build_range(key: bytes, range_end: bytes, options: RangeOptions) -> pb.Range
     except ValueError:
         check_call(Client.range, (None, key, range_end), options)
         raise
+
+
+def encode_put(key: bytes, value: bytes, lease: int, prev_kv: bool) -> bytes:
+    """Returns a serialized PutRequest. It copies the value once, and protobuf would copy it three times."""
+    options = pb.PutRequest(lease=lease, prev_kv=prev_kv).SerializeToString()
+    return b"".join((_KEY_TAG, encode_varint(len(key)), key, _VALUE_TAG, encode_varint(len(value)), value, options))
 
 
 def build_txn(compare: Sequence[Compare], success: Sequence[Op], failure: Sequence[Op]) -> pb.TxnRequest:
@@ -125,12 +138,15 @@ def _add_op(add: Callable[..., pb.RequestOp], op: Op) -> None:
 
 
 def decode_key_value(kv: pb.KeyValue) -> KeyValue:
-    fields = (kv.key, kv.value, kv.create_revision, kv.mod_revision, kv.version, kv.lease)
-    return _new_tuple(KeyValue, fields)
+    return _new_tuple(KeyValue, _read_key_value(kv))
+
+
+def _decode_key_values(kvs: Iterable[pb.KeyValue]) -> list[KeyValue]:
+    return list(map(_new_tuple, repeat(KeyValue), map(_read_key_value, kvs)))  # it runs no Python code for a key
 
 
 def decode_range(response: pb.RangeResponse, revision: int) -> RangeResult:
-    return RangeResult([decode_key_value(kv) for kv in response.kvs], response.count, response.more, revision)
+    return RangeResult(_decode_key_values(response.kvs), response.count, response.more, revision)
 
 
 def decode_put(response: pb.PutResponse, revision: int) -> PutResult:
@@ -138,7 +154,7 @@ def decode_put(response: pb.PutResponse, revision: int) -> PutResult:
 
 
 def decode_delete(response: pb.DeleteRangeResponse, revision: int) -> DeleteResult:
-    return DeleteResult(response.deleted, revision, [decode_key_value(kv) for kv in response.prev_kvs])
+    return DeleteResult(response.deleted, revision, _decode_key_values(response.prev_kvs))
 
 
 def decode_txn(response: pb.TxnResponse, revision: int) -> TxnResult:
@@ -164,14 +180,15 @@ def decode_put_if(response: pb.TxnResponse, revision: int) -> PutIfResult:
     return PutIfResult(False, revision, decode_key_value(kvs[0]) if kvs else None)
 
 
-def decode_events(events: Iterable[pb.Event]) -> list[Event]:
+def decode_events(events: Iterable[pb.Event], wants_prev_kv: bool) -> list[Event]:
+    """Decodes the events of a watch. Looking for a `prev_kv` would be a tenth of the time, so only its watchers pay for that."""
     return [
         _new_tuple(
             Event,
             (
                 event.type == _DELETE,
-                decode_key_value(event.kv),
-                decode_key_value(event.prev_kv) if event.HasField("prev_kv") else None,
+                _new_tuple(KeyValue, _read_key_value(event.kv)),
+                decode_key_value(event.prev_kv) if wants_prev_kv and event.HasField("prev_kv") else None,
             ),
         )
         for event in events

@@ -253,7 +253,7 @@ async def test_watch_is_resumed_after_an_invalid_response(monkeypatch: pytest.Mo
     async with AsyncCluster() as cluster, await connect(await cluster.listen()) as client:
         watcher = await client.watch(b"a")
 
-        def fail_once(events: object) -> object:
+        def fail_once(*arguments: object) -> object:
             monkeypatch.undo()
             raise ValueError("invalid")
 

@@ -13,14 +13,14 @@ import asyncio
 from types import TracebackType
 
 from kvcluster.client.claims import choose_exiting
-from kvcluster.client.concurrency import Election, Lock, Origin, Session, check_ttl
-from kvcluster.client.interface import Client
+from kvcluster.client.concurrency import Election, Lock, Origin, Session
+from kvcluster.client.interface import Client, check_ttl
 from kvcluster.client.interruption import current_task, time_limit
 
 MIN_FIRST_TRY_S = 1.0
 """The first try gets this much time even with a shorter `timeout_s`, so that a short limit does not miss a free lock.
 
-A try is four requests. It takes milliseconds on a healthy store, and longer than this during an election.
+A try is three requests. It takes milliseconds on a healthy store, and longer than this during an election.
 """
 
 
@@ -80,6 +80,7 @@ class Holding[Held: (Lock, Election)]:
         """Opens a session and waits for the lock. The caller must exit that session. `holder` is as in `Origin`."""
         session = Session(self._client, ttl_s=self._ttl_s)
         session._origin = self._origin._replace(holder=holder)
+        session._is_untouched = True
         held = self._held_class(session, self._name)
         try:
             if self._timeout_s is None:

@@ -14,7 +14,7 @@ LeaseLost is also a StoppedError.
 
 A renewal starts every third of the TTL (as in clientv3), even if the previous one is still in flight: its member may be stuck, or
 only slow. After a failure, renewals start a tenth of the TTL apart. The TTL counts from the START of the last successful renewal,
-because the server may have counted from there.
+because the server may have counted from there. The grant of a session's lease counts as its first renewal.
 
 Upstream: client/v3/lease.go.
 """
@@ -24,7 +24,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from types import TracebackType
-from typing import Protocol, runtime_checkable
+from typing import Protocol, TypeIs, runtime_checkable
 
 from kvcluster.client.errors import ClientClosedError
 from kvcluster.client.interface import Client, LeaseInfo
@@ -72,10 +72,15 @@ class _KnowsStop(Protocol):
 
 async def wait_stopped(client: object) -> None:
     """Returns once the client's server has stopped for good. A remote server may always return, so then it waits forever."""
-    if isinstance(client, _KnowsStop):
+    if knows_stop(client):
         await client.wait_stopped()
     else:
         await asyncio.Event().wait()
+
+
+def knows_stop(client: object) -> TypeIs[_KnowsStop]:
+    """Returns whether `wait_stopped` can ever return for this client. Otherwise a task that waits for it is wasted."""
+    return issubclass(type(client), _KnowsStop)  # unlike that of `isinstance`, a negative answer is cached
 
 
 def keep_alive(
@@ -124,6 +129,7 @@ class KeepAlive:
         self._tasks = Tasks(on_failure=self._give_up)
         self._loop: asyncio.AbstractEventLoop | None = None
         """Set while the lease is renewed."""
+        self._first_renewal: asyncio.TimerHandle | None = None
         self._loss: LeaseLost | None = None
         self._has_ended = asyncio.Event()
         """Set at the loss, and at the end of the block."""
@@ -147,7 +153,7 @@ class KeepAlive:
         return self._loss
 
     async def __aenter__(self) -> KeepAlive:
-        self._start(asyncio.get_running_loop().time())
+        self._start(asyncio.get_running_loop().time(), is_confirmed=False)
         return self
 
     async def __aexit__(
@@ -157,19 +163,36 @@ class KeepAlive:
         self._stop_renewing()
         await self._body.end(error, lambda: finish(self._tasks.wait()))
 
-    def _start(self, renewed_s: float) -> None:
-        """Begins the block. The TTL counts from `renewed_s`, a time of the event loop."""
+    def _start(self, renewed_s: float, *, is_confirmed: bool) -> None:
+        """Begins the block. The TTL counts from `renewed_s`, a time of the event loop.
+
+        With `is_confirmed`, that time comes from a response of the store, so the first renewal is due only a third of the TTL
+        after it. A block that ends earlier, as most blocks of locks do, needs no renewal.
+        """
         self._loop = asyncio.get_running_loop()
         self._renewed_s = renewed_s
         self._body = Block(self._blocks if self._interrupt else {})
-        self._tasks.start(self._run(), f"keep lease {self.id:x}")
-        self._tasks.start(self._lose_at_stop(), f"server of lease {self.id:x}")
+        due_s = renewed_s + self._ttl_s / 3 if is_confirmed else renewed_s
+        self._first_renewal = self._loop.call_at(due_s, self._start_renewing)
+        if knows_stop(self._client):
+            self._tasks.start(self._lose_at_stop(), f"server of lease {self.id:x}")
+
+    def _start_renewing(self) -> None:
+        if self._is_overdue():  # the event loop was blocked
+            self._set_overdue()
+        else:
+            self._tasks.start(self._run(), f"keep lease {self.id:x}")
 
     def _stop_renewing(self) -> None:
         self._check_ttl()
         self._loop = None
-        self._tasks.cancel()
+        self._cancel_renewals()
         self._has_ended.set()
+
+    def _cancel_renewals(self) -> None:
+        if self._first_renewal is not None:
+            self._first_renewal.cancel()
+        self._tasks.cancel()
 
     @property
     def _expiry_s(self) -> float:
@@ -240,7 +263,7 @@ class KeepAlive:
         self._set_lost(reason)
 
     def _set_lost(self, reason: LeaseLost) -> None:
-        self._tasks.cancel()
+        self._cancel_renewals()
         self._announce_loss(reason)
 
     def _announce_loss(self, reason: LeaseLost) -> None:

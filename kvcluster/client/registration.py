@@ -24,9 +24,9 @@ from functools import partial
 from types import TracebackType
 from typing import NoReturn
 
-from kvcluster.client.concurrency import Origin, Session, check_ttl
+from kvcluster.client.concurrency import Origin, Session
 from kvcluster.client.errors import ClientClosedError
-from kvcluster.client.interface import Client
+from kvcluster.client.interface import Client, check_ttl
 from kvcluster.client.interruption import Block
 from kvcluster.client.keepalive import build_loss, wait_stopped
 from kvcluster.client.mirror import Mirror

@@ -25,7 +25,7 @@ Upstream: client/v3/concurrency.
 
 from kvcluster.client.concurrency.election import Election, ElectionNoLeader, ElectionNotLeader
 from kvcluster.client.concurrency.lock import Lock
-from kvcluster.client.concurrency.session import Origin, Session, SessionExpired, check_ttl
+from kvcluster.client.concurrency.session import Origin, Session, SessionExpired
 
 __all__ = [
     "Election",
@@ -35,5 +35,4 @@ __all__ = [
     "Origin",
     "Session",
     "SessionExpired",
-    "check_ttl",
 ]

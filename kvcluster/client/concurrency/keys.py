@@ -7,6 +7,8 @@ linearizable read also fails over until it finds a member with a quorum (leader.
 The put that creates the key needs a second condition, because the key is absent again after the contender has left. It also
 requires that the contender's *fence key* was not written since the read. A contender that leaves after such a put has
 failed writes the fence key, which expires with the lease. Without a failure, there is no fence key.
+
+A grant that has just succeeded replaces the read: its member has a quorum, and a new lease has neither a key nor a fence key.
 """
 
 from __future__ import annotations
@@ -19,6 +21,7 @@ from kvcluster.client.concurrency.session import Session, SessionExpired
 from kvcluster.client.interface import (
     Client,
     Compare,
+    GetResult,
     Op,
     PutOp,
     RangeOp,
@@ -86,7 +89,11 @@ async def enter_queue(session: Session, prefix: bytes, key: bytes, value: bytes)
     """
     ops: list[Op] = [PutOp(key, value, session.lease), RangeOp(prefix, prefix_end(prefix), **_OLDEST)]
     while True:
-        read = await session.client.get(key)
+        if session._is_untouched:
+            session._is_untouched = False
+            read = GetResult(None, 0)  # the put requires that neither the key nor its fence key exists
+        else:
+            read = await session.client.get(key)
         if read.kv is None:
             result = await _create_key(session, key, ops, read.revision)
         else:

@@ -15,6 +15,7 @@ from kvcluster.client.interface import (
     DEFAULT_TTL_S,
     Client,
     LeaseInfo,
+    check_ttl,
 )
 from kvcluster.client.keepalive import KeepAlive, build_gone_error
 from kvcluster.client.leader import confirm_leader
@@ -95,6 +96,8 @@ class Session:
         self._owns_lease = not lease
         self._origin: Origin | None = None
         """Set for the session of `client.lock` or `client.lead`."""
+        self._is_untouched = False
+        """Set by `client.lock` and `client.lead` until their first put, which directly follows the grant of the lease."""
         self._lease_owner = find_lease_owner(client)
         self._open_lease: OpenLease | None = None
         """Set while the block runs, unless the lease was given."""
@@ -148,7 +151,7 @@ class Session:
         await self._lease_owner.check_open()
         self.lease = info.id
         self._keep_alive = KeepAlive(self.client, self.lease, info.granted_ttl_s, interrupt=True)
-        self._keep_alive._start(renewed_s)
+        self._keep_alive._start(renewed_s, is_confirmed=True)
         if self._owns_lease:
             self._open_lease = self._lease_owner.add(self._keep_alive, is_lock=self._origin is not None)
         self._is_open = True
@@ -242,12 +245,6 @@ class Session:
     @property
     def _cleanup_timeout_s(self) -> float:
         return SHORT_CLEANUP_TIMEOUT_S if self._overdue else CLEANUP_TIMEOUT_S
-
-
-def check_ttl(ttl_s: int) -> None:
-    """Raises ValueError unless the argument `ttl_s` is a TTL."""
-    if ttl_s <= 0:
-        raise ValueError(f"ttl_s {ttl_s!r}: it must be a number of seconds above 0")
 
 
 def forget_held(claim: Claim) -> None:

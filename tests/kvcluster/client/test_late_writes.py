@@ -12,7 +12,8 @@ import pytest
 from kvcluster import AsyncCluster
 from kvcluster.client import connect, prefix_end
 from kvcluster.client.admin import READWRITE
-from kvcluster.client.concurrency import Election, Lock, Session
+from kvcluster.client.concurrency import Election, Lock, Origin, Session
+from kvcluster.client.holding import Holding
 
 from .conftest import Key
 
@@ -128,6 +129,29 @@ async def test_no_key_remains_after_a_release_or_after_the_session(client: Any, 
         assert not (await client.range(everything, prefix_end(everything))).kvs
         await time_out(late, Lock(session, name).acquire())
     assert not (await client.range(everything, prefix_end(everything))).kvs
+
+
+async def test_a_free_lock_needs_no_renewal_and_no_read_of_its_key():
+    async with AsyncCluster(members=1) as cluster, connect(await cluster.listen()) as client:
+        with mock.patch.object(client, "_call", wraps=client._call) as call:
+            async with client.lock(b"lock", ttl_s=6000):
+                await client.put(b"work", b"done")
+    methods = [each.args[0].rpartition("/")[2] for each in call.call_args_list]
+    assert methods == ["Range", "LeaseGrant", "Txn", "Put", "Range", "LeaseRevoke"]
+
+
+async def test_the_late_first_put_of_the_short_form_is_void_while_its_lease_still_exists(client: Any, key: Key):
+    late = LateClient(client)
+
+    async def apply_before_revoking(lease: int) -> None:
+        await late.apply()
+        keys.extend((await client.range(prefix=key("lock/"))).kvs)
+        await client.revoke(lease)
+
+    keys: list[object] = []
+    late.revoke = apply_before_revoking
+    await time_out(late, Holding(late, Origin(late), Lock, key("lock"), ttl_s=600, timeout_s=None).begin())
+    assert not keys and not late._late
 
 
 async def test_a_permission_for_the_prefix_of_a_lock_is_enough():

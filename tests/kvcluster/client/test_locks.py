@@ -766,6 +766,9 @@ def test_a_thread_keeps_its_lease_and_can_ask_for_its_loss(etcd_url: str, key: K
 
         client._inner.keep_alive_once = renew
         with pytest.raises(LeaseLost), client.lock(key("lock"), ttl_s=600) as lock:
+            client._thread.run(
+                lock._held._session._keep_alive._start_renewing
+            )  # without waiting for a third of the TTL
             assert renewals.acquire(timeout=WAIT_S)
             assert not lock.is_lost
             client.revoke(lease_of(lock))

@@ -1,7 +1,7 @@
 """The `kvcluster` command line: serve, up, run, status, down, snapshot, bench and the fault injection commands.
 
 app.py defines the commands, serving.py runs a member, and clusters.py, snapshots.py and bench.py implement the rest.
-help_sections.py groups the commands and their flags for --help.
+bench_group.py loads bench.py only for `kvcluster bench`. help_sections.py groups the commands and their flags for --help.
 A usage error exits with code 2 and a failure with code 1, each with one line that says what to do. A signal stops
 most commands within two seconds, but `serve` first waits for its open calls after SIGTERM. signals.py has the exit codes.
 

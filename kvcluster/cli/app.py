@@ -7,8 +7,7 @@ import sys
 import click
 
 from kvcluster.cli import help_sections
-from kvcluster.cli.bench import bench
-from kvcluster.cli.bench_sweep import sweep
+from kvcluster.cli.bench_group import bench
 from kvcluster.cli.click_flags import PASS_ON_UNKNOWN, Group, version_option
 from kvcluster.cli.clusters import clusters
 from kvcluster.cli.signals import Lifetime
@@ -39,6 +38,5 @@ def serve(context: click.Context) -> None:
     sys.exit(main_serve(context.args))
 
 
-bench.add_command(sweep)
 for _command in (*clusters.commands.values(), snapshots, bench):
     app.add_command(_command)

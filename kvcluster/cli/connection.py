@@ -11,9 +11,9 @@ import getpass
 import sys
 from typing import Annotated, NamedTuple
 
-from kvcluster.client import TlsConfig
 from kvcluster.errors import ConfigError
 from kvcluster.support.configuration.settings import Flag
+lazy from kvcluster.client import TlsConfig
 
 DEFAULT_ENDPOINT = "127.0.0.1:2379"
 DEFAULT_HELP = f"Default: the cluster of `kvcluster up`, or {DEFAULT_ENDPOINT} if there is none."

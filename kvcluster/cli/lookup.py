@@ -25,15 +25,15 @@ from click.core import ParameterSource
 
 from kvcluster.cli.click_flags import PATH, option
 from kvcluster.cli.connection import DEFAULT_ENDPOINT, ConnectionFlags
-from kvcluster.client import Endpoint, parse_endpoints
-from kvcluster.cluster.processes.connections import find_learners, is_responsive
-from kvcluster.cluster.processes.state import MemberProcess, StateDir, default_state_dir, state_dir_flags
-from kvcluster.cluster.status.members import client_tls, query_members
 from kvcluster.errors import ConfigError
 from kvcluster.support.configuration.settings import split_list
 from kvcluster.support.errors import ClusterError
 from kvcluster.support.shell import format_command
-from kvcluster.support.sockets import host_sockets
+lazy from kvcluster.client import Endpoint, parse_endpoints
+lazy from kvcluster.cluster.processes.connections import find_learners, is_responsive
+lazy from kvcluster.cluster.processes.state import MemberProcess, StateDir, default_state_dir, state_dir_flags
+lazy from kvcluster.cluster.status.members import client_tls, query_members
+lazy from kvcluster.support.sockets import host_sockets
 
 STATE_DIR_VARIABLE = "KVCLUSTER_STATE_DIR"
 

@@ -9,12 +9,12 @@ from collections.abc import Awaitable, Callable, Coroutine
 from typing import Any
 
 from kvcluster.cli.signals import Interruption, Lifetime, tracking_signals
-from kvcluster.support.concurrency.event_loop import new_fastest_loop
-from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.support.process import guard, stdout
 from kvcluster.support.process.fast_exit import exit_now
-from kvcluster.support.sockets.listening import raise_open_files_limit
 from kvcluster.support.terminal import echo
+lazy from kvcluster.support.concurrency.event_loop import new_fastest_loop
+lazy from kvcluster.support.concurrency.tasks import Tasks
+lazy from kvcluster.support.sockets.listening import raise_open_files_limit
 
 STOP_S = 1.9
 """The default time for a command to clean up after a signal.

@@ -13,11 +13,11 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from rich.box import SIMPLE_HEAD
-from rich.console import Group
-from rich.live import Live
-from rich.table import Table
-from rich.text import Text
+lazy import rich.box
+lazy import rich.console
+lazy import rich.live
+lazy import rich.table
+lazy import rich.text
 
 from kvcluster.cluster import ClusterError, MemberStatus, ProcessCluster
 from kvcluster.cluster.status.logs import LogReader
@@ -58,20 +58,22 @@ def _format_event(event: TimelineEvent) -> str:
     return f"{time.strftime('%H:%M:%S', time.localtime(event.time_s))} {event.message}"
 
 
-def _draw(rows: Sequence[MemberStatus], links: Links | None) -> Group:
+def _draw(rows: Sequence[MemberStatus], links: Links | None) -> rich.console.Group:
     """Renders a table that fits into 80 columns, and a line for each error, alarm and fault."""
-    table = Table(box=SIMPLE_HEAD, pad_edge=False)
+    table = rich.table.Table(box=rich.box.SIMPLE_HEAD, pad_edge=False)
     for column in ("MEMBER", "STATE", "TERM", "REVISION", "LAG", "SIZE", "URL"):
         table.add_column(
             column, no_wrap=True, justify="right" if column in ("TERM", "REVISION", "LAG", "SIZE") else "left"
         )
     for row in rows:
         numbers = [f"{row.term}", f"{row.revision}", f"{row.lag}", f"{row.db_size_bytes / 1024:,.0f} kB"]
-        state = Text(row.state, _STYLES.get(row.state, "red"))
+        state = rich.text.Text(row.state, _STYLES.get(row.state, "red"))
         table.add_row(row.name, state, *(numbers if row.id else [""] * 4), row.url)
     problems = [f"{row.name}: {row.error}" for row in rows if row.error and row.error not in SHOWN_IN_STATE]
     problems += describe_alarms(rows)
-    return Group(table, *map(Text, problems + (_describe_faults(links) if links else []) + describe_quorum(rows)))
+    return rich.console.Group(
+        table, *map(rich.text.Text, problems + (_describe_faults(links) if links else []) + describe_quorum(rows))
+    )
 
 
 def describe_quorum(rows: Sequence[MemberStatus]) -> list[str]:
@@ -184,10 +186,12 @@ async def _show_updates(updates: AsyncIterator[Update], *, as_json: bool, with_t
 
 
 async def _show_live(console: Any, updates: AsyncIterator[Update]) -> None:
-    lines: deque[Text] = deque(maxlen=MAX_LIVE_EVENTS)
-    with Live(console=console, auto_refresh=False) as live:
+    lines: deque[rich.text.Text] = deque(maxlen=MAX_LIVE_EVENTS)
+    with rich.live.Live(console=console, auto_refresh=False) as live:
         async for update in updates:
-            lines += [Text(_format_event(event), no_wrap=True, overflow="ellipsis") for event in update.events]
+            lines += [
+                rich.text.Text(_format_event(event), no_wrap=True, overflow="ellipsis") for event in update.events
+            ]
             table = _draw(update.rows, update.links)
             free_lines = max(console.height - len(console.render_lines(table)) - 1, 1)
-            live.update(Group(table, *list(lines)[-free_lines:]), refresh=True)
+            live.update(rich.console.Group(table, *list(lines)[-free_lines:]), refresh=True)

@@ -8,7 +8,8 @@ Every function retries its call until it succeeds, unless it lacks the permissio
 
 from __future__ import annotations
 
-from kvcluster.client import MemberInfo, UnaryCalls
+from typing import TYPE_CHECKING
+
 from kvcluster.cluster.status.members import AUTH_ERRORS
 from kvcluster.errors import (
     MemberNotFoundError,
@@ -18,6 +19,9 @@ from kvcluster.errors import (
 )
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.timing import unpatched
+
+if TYPE_CHECKING:
+    from kvcluster.client import MemberInfo, UnaryCalls
 
 BACKOFF_S = 0.03
 """Less than a default tick (100 ms), so that the next step follows as soon as the cluster allows it."""

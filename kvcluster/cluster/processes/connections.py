@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
-from kvcluster.client import MemberInfo, RemoteClient, connect
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess
 from kvcluster.cluster.status.members import AUTH_ERRORS, client_tls, list_members_if_starting, query_members
 from kvcluster.errors import AuthFailedError, ConfigError
@@ -14,6 +14,9 @@ from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.process.daemon import POLL_S, is_running
 from kvcluster.support.process.inspection import is_paused
 from kvcluster.support.timing import unpatched
+
+if TYPE_CHECKING:
+    from kvcluster.client import MemberInfo, RemoteClient
 
 CONNECT_S = 20.0
 """The timeout for connecting and logging in, which needs a leader.
@@ -85,6 +88,8 @@ async def _list_members_if_all_start(members: Sequence[MemberProcess]) -> Sequen
 
 async def _connect(members: Sequence[MemberProcess], user: str = "", password: str = "") -> RemoteClient:
     """Connects to the responsive members. Raises one of AUTH_ERRORS if they need a user, or if it is not an admin."""
+    from kvcluster.client import connect  # noqa: PLC0415 - `kvcluster env` needs no client
+
     candidates = [member for member in members if is_responsive(member)]
     if not candidates:
         raise ClusterError("no other member is running")

@@ -5,10 +5,8 @@ from __future__ import annotations
 import signal
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
-from kvcluster.client import RemoteClient
-from kvcluster.client.leader import confirm_leader
 from kvcluster.cluster.faults import ClusterFaults, HasLeader
 from kvcluster.cluster.processes.links import edit_links
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess, StateDir
@@ -17,6 +15,9 @@ from kvcluster.cluster.status.members import MemberStatus
 from kvcluster.links import Links
 from kvcluster.support.files.own_dir import read_own_file
 from kvcluster.support.process.daemon import is_running, kill_processes, send_signal, wait_paused
+
+if TYPE_CHECKING:
+    from kvcluster.client import RemoteClient
 
 
 class HasProcesses(HasLeader[str], Protocol):
@@ -85,6 +86,8 @@ class ProcessFaults(ClusterFaults[str]):
 
     @asynccontextmanager
     async def open_client(self) -> AsyncIterator[RemoteClient]:
+        from kvcluster.client.leader import confirm_leader  # noqa: PLC0415 - `kvcluster env` needs no client
+
         async with await self._connect() as client:
             await confirm_leader(client)  # the caller may just have killed the leader
             yield client

@@ -7,7 +7,6 @@ from collections.abc import Awaitable, Callable, Coroutine, Sequence
 from typing import Any
 from urllib.parse import urlsplit
 
-from kvcluster.client import connect
 from kvcluster.cluster.processes.orphans import PROXY
 from kvcluster.cluster.processes.state import ClusterError, MemberProcess
 from kvcluster.cluster.status.members import AUTH_ERRORS, QUERY_TIMEOUT_S, client_tls, query_members
@@ -104,6 +103,8 @@ async def _until_ready(member: MemberProcess, last_errors: dict[str, str]) -> No
 
 async def _check_ready(member: MemberProcess) -> None:
     """Raises OSError or KvClusterError unless the member is ready."""
+    from kvcluster.client import connect  # noqa: PLC0415 - `kvcluster env` needs no client
+
     tls = client_tls(member.flags)
     try:
         async with await connect(member.client_url, timeout_s=QUERY_TIMEOUT_S, tls=tls) as client:

@@ -10,7 +10,7 @@ import re
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from kvcluster.client import MemberInfo, TlsConfig, UnaryCalls
+from kvcluster.client import MemberInfo, TlsConfig
 from kvcluster.errors import KvClusterError, NoLeaderError, PermissionDeniedError, UserEmptyError
 from kvcluster.support.concurrency.tasks import race, run_all
 from kvcluster.support.errors import STORE_ERRORS
@@ -18,6 +18,7 @@ from kvcluster.support.process.child import read_log
 from kvcluster.support.timing import unpatched
 
 if TYPE_CHECKING:
+    from kvcluster.client import UnaryCalls
     from kvcluster.cluster.processes.state import MemberProcess, StateDir
 
 QUERY_TIMEOUT_S = 2.0

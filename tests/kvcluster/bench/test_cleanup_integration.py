@@ -15,7 +15,7 @@ from kvcluster.bench import DataSet, LoadError, Model, Plan, Watchers, Writers, 
 from kvcluster.bench.cleanup import describe_removal
 from kvcluster.bench.ownership import MARK, NOT_OURS
 from kvcluster.bench.workloads.txn import build_put_if
-from kvcluster.cli.bench import bench
+from kvcluster.cli.bench_group import bench
 from kvcluster.client import RangeResult, RemoteClient, connect
 from tests.helpers.waiting import WAIT_S
 from tests.kvcluster.bench.stub import LocalChannel, run_workers

@@ -45,6 +45,7 @@ from kvcluster.support.concurrency.event_loop import new_fastest_loop
 from kvcluster.support.concurrency.tasks import Nursery
 from kvcluster.support.errors import STORE_ERRORS
 from kvcluster.support.predicates import check_callback
+from kvcluster.support.process.free_memory import keep_free_memory
 from kvcluster.support.process.gc_tuning import GcTuner
 from kvcluster.support.process.pool import Connection, WorkerPool, WorkerProcess
 from kvcluster.version import build_version
@@ -399,6 +400,7 @@ class _ParentChannel:
 
 def _main(connection: Connection, plan: Plan, index: int) -> None:
     GcTuner().start()  # collections would cost CPU time, and their pauses would count as latency
+    keep_free_memory()  # otherwise the page faults of large events cost more than their checks
     with asyncio.Runner(loop_factory=new_fastest_loop) as runner:
         runner.run(_report(plan, index, connection))
 

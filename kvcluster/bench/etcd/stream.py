@@ -146,10 +146,10 @@ class WatchStream:
         except IndexError, OverflowError:
             watch_id = None
         if watch_id in self._by_id:
-            body = payload[at:]
             last = self._last
-            if body != last.body:
-                last.body = body
+            body = last.body
+            if len(payload) - at != len(body) or not payload.endswith(body):  # a slice would copy a large event
+                body = last.body = payload[at:]
                 last.batch = self._find(body, self._parse)
             if last.batch is not None:
                 self._by_id[watch_id].deliver(last.batch)

@@ -356,7 +356,9 @@ class WatchResult(Record):
         sync_ms: The time that the watchers needed for their initial lists.
         expiries: The events of expired keys that healthy watchers have received.
         expiry_ms: The time from the expiry of a lease to these events.
-        delivering_s: The time from the first write to the last delivery.
+        final_expiries: The delivered events of the keys that expired after the last write. They are checked, but they count
+            neither in the throughput nor in `fan_out`.
+        delivering_s: The time from the first write to the last delivery, without `final_expiries`.
         skew_ms: The time between the first and the last delivery of a revision.
         transport: The protocol of the connections, such as "HTTP/1.1".
         flow_control: How API Priority and Fairness treats the user of the test. Empty for etcd.
@@ -391,6 +393,7 @@ class WatchResult(Record):
     sync_ms: Percentiles | None = None
     expiries: int = 0
     expiry_ms: Percentiles | None = None
+    final_expiries: int = 0
     fan_out: float = 0.0
     events_per_response: float = 0.0
     delivering_s: float = 0.0

@@ -269,9 +269,11 @@ def build_result(
     merge_extras = getattr(import_workload(plan.workload), "merge", None)
     if merge_extras is not None and workers:
         watch = merge_extras([worker.extra for worker in workers])
+    served = operations  # what the CPU time of the servers was spent on
     if watch is not None and watch.watchers:
         duration_s = watch.delivering_s or duration_s
-        operations = watch.delivered
+        operations = watch.delivered - watch.final_expiries
+        served = watch.delivered
     if plan.rate:
         sending_s = (watch.sent if watch and watch.sent else operations + merged.errors) / plan.rate
         duration_s = open_loop_duration_s(duration_s, fastest_s=merged.latency_ms.min / 1e3, sending_s=sending_s)
@@ -299,7 +301,7 @@ def build_result(
         timeline=merged.timeline,
         series=merge_series(recordings),
         generator=_summarize_generator(workers),
-        servers=[replace(server, cpu_us_per_op=round(server.cpu_s / (operations or 1) * 1e6, 3)) for server in servers],
+        servers=[replace(server, cpu_us_per_op=round(server.cpu_s / (served or 1) * 1e6, 3)) for server in servers],
         server_metrics=list(server_metrics),
         watch=watch,
         incidents=incidents,

@@ -199,12 +199,13 @@ class Deliveries:
 
     Attributes:
         lists: What the watchers have listed.
-        untimed_arrivals: If it is a list, it gets (positions, time in ns, deliveries) for each batch with untimed events.
+        untimed_arrivals: If it is a list, it gets (batch, time in ns, deliveries) for each batch with untimed events.
             When an expiry was due is known only later, from the logs.
         strays: The number of calls of `reject`.
         preloaded_ns: Events with a stamp up to this one were written before the test, and have no latency.
         parses: The number of messages that were parsed, because they were not in the cache.
         events: The number of deliveries of events since `begin`.
+        last_timed_ns: With `untimed_arrivals`: when the last event arrived that has a latency.
         spreads: For sampled revisions: the time of the first delivery, that of the last, and the number of deliveries.
         sampling: Revisions that are divisible by it are sampled. It doubles when there are too many samples.
     """
@@ -213,7 +214,7 @@ class Deliveries:
         self, recorder: Recorder, now_ns: Callable[[], int], *, keeps_stamps: bool = False, series: str = HEALTHY_EVENTS
     ) -> None:
         self.lists = ListLog()
-        self.untimed_arrivals: list[tuple[Sequence[int], int, int]] | None = None
+        self.untimed_arrivals: list[tuple[Batch, int, int]] | None = None
         self.strays = 0
         self.first_stray = ""
         self._series = recorder.series(series)
@@ -242,7 +243,7 @@ class Deliveries:
         """Resets the measurements at the end of the warm-up. The records of the watchers stay."""
         self.responses = 0
         self.events = 0
-        self.first_seen_ns = self.last_seen_ns = 0
+        self.first_seen_ns = self.last_seen_ns = self.last_timed_ns = 0
         self.spreads: dict[int, list[int]] = {}
         self.sampling = 1
 
@@ -343,9 +344,11 @@ class Deliveries:
                 latency_us &= LATENCY_MASKS[latency_us.bit_length()]
                 counts[latency_us] += deliveries
             if batch.untimed and self.untimed_arrivals is not None:
-                self.untimed_arrivals.append((batch.positions, now_ns, deliveries))
+                self.untimed_arrivals.append((batch, now_ns, deliveries))
             if batch.sampled:
                 self._sample(batch.sampled, now_ns, deliveries)
+        if self.untimed_arrivals is not None and any(batch.stamps for batch in touched):
+            self.last_timed_ns = now_ns
         self.responses += responses
         self.events += events
         self._series.untimed += untimed

@@ -84,6 +84,9 @@ class Group:
         self._first_violation: Violation | None = None
         self._tally = Tally()
         self._warm_up_tally = Tally()
+        self._final_expiries = 0
+        self._load_ended_ns = 0
+        """With `_final_expiries`: when the last other event arrived."""
         self._is_complete = False
         """Whether the watchers had the time to receive all events, so that a missing one is a violation."""
 
@@ -103,6 +106,7 @@ class Group:
         """Starts the measurement. `revision` is the last one before it."""
         self._warm_up_tally = self._tally
         self.history = None
+        self._final_expiries = 0
         self.deliveries.begin()
         self._begun_ns = self._context.now_ns()
         if self._settings.since == "start":
@@ -136,6 +140,10 @@ class Group:
 
         The check blocks the event loop, and the latencies would include that time. So it runs after the last delivery.
         """
+        await self._wait_and_check(logs, compacted)
+        self._set_aside_final_expiries(max((max(log.revisions, default=0) for log in logs), default=0))
+
+    async def _wait_and_check(self, logs: Sequence[WriteLog], compacted: int) -> None:
         context, deliveries = self._context, self.deliveries
         last_writes = _find_last_writes(logs)
         by_key = {key: revision for key, (revision, _) in last_writes.items()}
@@ -209,7 +217,8 @@ class Group:
             first_violation=self._first_violation,
             delivered=deliveries.events if self.history is None else delivered,
             responses=deliveries.responses,
-            last_seen_ns=deliveries.last_seen_ns,
+            final_expiries=self._final_expiries,
+            last_seen_ns=self._load_ended_ns if self._final_expiries else deliveries.last_seen_ns,
             sampling=deliveries.sampling,
             spreads=deliveries.spreads,
             syncs_us=deliveries.syncs_us,
@@ -264,18 +273,34 @@ class Group:
         """Returns `Rules.arrivals_ns`. The clocks of several hosts cannot tell that an expiry was early."""
         arrivals_ns: dict[int, int] = {}
         if self._context.plan.clock == "perf_counter":
-            for positions, arrived_ns, _ in self.deliveries.untimed_arrivals or ():
-                for position in positions:
+            for batch, arrived_ns, _ in self.deliveries.untimed_arrivals or ():
+                for position in batch.positions:
                     arrivals_ns.setdefault(position, arrived_ns)
         return arrivals_ns
+
+    def _set_aside_final_expiries(self, last_write_revision: int) -> None:
+        """Takes the expiries after the last write out of the load. They only end the run, and take a TTL to do so."""
+        assert self.history is not None
+        deliveries, expiries = self.deliveries, self.history.judgment.expiries
+        final = {position for position in expiries if deliveries.tape[position][0] > last_write_revision}
+        self._load_ended_ns = deliveries.last_timed_ns
+        for batch, arrived_ns, count in deliveries.untimed_arrivals or ():
+            if arrived_ns < self._begun_ns:
+                continue
+            final_count = sum(position in final for position in batch.positions)
+            self._final_expiries += count * final_count
+            if final_count == batch.count:
+                self._context.recorder.moved_bytes -= count * batch.size_bytes
+            else:
+                self._load_ended_ns = max(self._load_ended_ns, arrived_ns)
 
     def _measure_expiries(self) -> Counter[float]:
         """Returns the number of deliveries by their delay after the expiry, in ms. Slow watchers cause their own delays."""
         delays_ms: Counter[float] = Counter()
         if self.history is None or self._is_slow:
             return delays_ms
-        for positions, arrived_ns, count in self.deliveries.untimed_arrivals or ():
-            for position in positions:
+        for batch, arrived_ns, count in self.deliveries.untimed_arrivals or ():
+            for position in batch.positions:
                 lease = self.history.judgment.expiries.get(position)
                 if lease is not None and arrived_ns >= self._begun_ns:
                     delays_ms[round(max(arrived_ns - lease.expires_ns, 0) / 1e6, 1)] += count

@@ -34,6 +34,7 @@ class GroupReport:
         unchecked: Why a check that has run is incomplete, or "".
         is_complete: Whether the watchers had the time to receive all events. If not, an undelivered one is no violation.
         opening_ns: When the watchers began to connect before the test, and when the last one was confirmed.
+        final_expiries: As in `WatchResult`. `last_seen_ns` leaves them out.
         events: The latencies of the events.
         unaffected: The latencies, if the watchers are neither slow nor part of an incident.
     """
@@ -49,6 +50,7 @@ class GroupReport:
     tally: Tally = field(default_factory=Tally)
     first_violation: Violation | None = None
     delivered: int = 0
+    final_expiries: int = 0
     responses: int = 0
     last_seen_ns: int = 0
     sampling: int = 1
@@ -113,6 +115,7 @@ def merge(workers: Sequence[WorkerReport]) -> WatchResult:
     violations = [group.first_violation for group in groups if group.first_violation is not None]
     violations += [worker.lists.first_violation for worker in workers if worker.lists.first_violation is not None]
     delivered = sum(group.delivered for group in groups)
+    final_expiries = sum(group.final_expiries for group in groups)
     responses = sum(group.responses for group in groups)
     puts = sum(worker.puts for worker in workers)
     first_ns = min((worker.begun_ns for worker in workers if worker.sent), default=workers[0].begun_ns)
@@ -146,7 +149,8 @@ def merge(workers: Sequence[WorkerReport]) -> WatchResult:
         sync_ms=Percentiles.of(syncs_ms) if syncs_ms else None,
         expiries=expiries_ms.total(),
         expiry_ms=Percentiles.of(expiries_ms) if expiries_ms else None,
-        fan_out=delivered / puts if puts else 0.0,
+        final_expiries=final_expiries,
+        fan_out=(delivered - final_expiries) / puts if puts else 0.0,
         events_per_response=(delivered + tally.foreign) / responses if responses else 0.0,
         delivering_s=max(last_ns - first_ns, 0) / 1e9,
         skew_ms=Percentiles.of(_find_skews_ms(groups)),

@@ -40,6 +40,18 @@ async def test_the_example_measures_the_expiry_of_each_key():
     assert "expiry_p99_ms" in metrics_of(result)
 
 
+async def test_the_expiries_after_the_last_write_are_checked_but_are_no_load():
+    async with AsyncCluster(members=1) as cluster:
+        plan = Plan(workload="watch", endpoints=[await cluster.listen()], streams=1, warm_up_s=0.0, timeout_s=WAIT_S)
+        result = await run_workers(replace(plan, put_total=1, lease_ttl_s=2))
+    watch = result.watch
+    assert watch is not None and result.outcome == "passed", watch
+    assert (watch.delivered, watch.expected, watch.final_expiries, watch.expiries) == (20, 20, 10, 10)
+    assert (result.operations, watch.fan_out) == (10, 10)
+    # The run lasts until the last event of its only put, however slow the machine is.
+    assert result.duration_s * 1e3 == pytest.approx(result.latency_ms.max, rel=0.1, abs=500)
+
+
 class ExpiryLiar:
     """Lies once to a watcher: about the first expiry, or about the lease of the first put."""
 

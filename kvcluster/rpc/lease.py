@@ -9,6 +9,7 @@ from collections import deque
 from collections.abc import Sequence
 from functools import partial
 from itertools import batched
+from typing import Any
 
 from kvcluster import pb
 from kvcluster.errors import EtcdError, NoLeaderError, TooManyRequestsError
@@ -139,7 +140,7 @@ class LeaseService:
         ordered = yield from member.lessor.sort_leases(member.config.step_records)
         for leases in batched(ordered, member.config.step_records, strict=False):
             self._check_readable(call, leases)
-            statuses = [{"ID": lease.id} for lease in leases]  # a message for each would take twice as long
+            statuses: list[Any] = [{"ID": lease.id} for lease in leases]  # messages would take twice as long
             pieces.append(pb.LeaseLeasesResponse(leases=statuses).SerializeToString())
             yield RECORD_COST * len(leases)
         call.respond(*pieces)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping
-from functools import partial
+from functools import lru_cache, partial
 from typing import NamedTuple
 
 from apiserver.errors import Causes, StatusError, bad_request, invalid
@@ -129,7 +129,7 @@ def _bind_field(resource: Resource, field: str) -> Callable[[Stored], str]:
     read = resource.selectable_fields[field]
     # The selectable fields of a custom resource have the defaults and the pruning of the requested version.
     needs_conversion = resource.is_custom and field in resource.field_labels
-    nested = NestedField(*read.path) if isinstance(read, FieldReader) and len(read.path) == 2 else None
+    nested = None if needs_conversion else _find_nested_field(read)
 
     def read_served(stored: Stored) -> str:
         return read(as_served(resource, stored).content)
@@ -140,6 +140,14 @@ def _bind_field(resource: Resource, field: str) -> Callable[[Stored], str]:
         return read(stored.peek_content(nested))
 
     return lambda stored: stored.read_field(read, decode_value)
+
+
+@lru_cache(maxsize=128)  # the built-in kinds have fewer selectable fields
+def _find_nested_field(read: Callable[[Object], str]) -> NestedField | None:
+    """Returns the field that a reader needs, if it can be decoded without the rest of the object."""
+    if isinstance(read, FieldReader) and len(read.path) == 2:
+        return NestedField(*read.path)
+    return None
 
 
 def _matches_view(

@@ -10,7 +10,6 @@ Upstream: none; kube-apiserver decodes each object when it arrives.
 from __future__ import annotations
 
 import re
-from typing import Any
 
 import orjson
 
@@ -98,11 +97,11 @@ def decode_except_field_sets(value: bytes) -> Object | None:
     remainder.append(value[end:])
 
     try:
-        obj: Any = orjson.loads(b"".join(remainder))
+        obj: Object = orjson.loads(b"".join(remainder))
         for entry, field_set in zip(obj["metadata"]["managedFields"], field_sets, strict=True):
             if entry["fieldsV1"] != 0:  # the sets were those of a template
                 return None
             entry["fieldsV1"] = field_set
     except ValueError, KeyError, TypeError:
         return None
-    return obj  # type: ignore[no-any-return]
+    return obj

@@ -40,11 +40,12 @@ class Compaction:
         is_done: Whether the target is reached.
     """
 
-    __slots__ = ("revision", "done_revision", "is_done", "_cut_at_target")
+    __slots__ = ("revision", "done_revision", "is_done", "_changed", "_cut_at_target")
 
     def __init__(self, revision: int) -> None:
         self.revision = self.done_revision = revision
         self.is_done = True
+        self._changed: dict[bytes, int] = {}  # the rest of the last result of `drop_records`
         self._cut_at_target = 0  # number of records at the compacted revision itself that are done
 
     def begin(self, revision: int) -> None:
@@ -57,17 +58,19 @@ class Compaction:
     def step(self, index: KeyIndex, history: EventHistory, budget: int) -> bool:
         """Frees up to `budget` (>= 1) records. Returns whether there is more to do."""
         compacted_revision = self.revision
-        remaining = budget
         end = min(compacted_revision, history.last + 1)
-        if history.first < end:
-            changed = drop_records(history, end, budget)
-            for key, revision in changed.items():
-                # Compact at the next revision, which is not above the compacted one: that keeps a tombstone exactly at its own
-                # revision, and here only a tombstone at the compacted revision may be kept.
-                index.compact_key(key, revision + 1)
-            if history.first < end:
-                return True
-            remaining = max(budget - len(changed), 1)
+        if not self._changed and history.first < end:
+            self._changed = drop_records(history, end, budget)
+        remaining = max(budget - len(self._changed), 1)
+        # A tombstone is small, but may free a large value. So the keys that exceed the limit wait for the next step.
+        changed, min_bytes = self._changed, index.size_bytes - MAX_STEP_BYTES
+        while changed and index.size_bytes > min_bytes:
+            key, revision = changed.popitem()
+            # Compact at the next revision, which is not above the compacted one: that keeps a tombstone exactly at its own
+            # revision, and here only a tombstone at the compacted revision may be kept.
+            index.compact_key(key, revision + 1)
+        if changed or history.first < end:
+            return True
         if history.first == compacted_revision:
             kvs = history.records(compacted_revision, 1)[0]
             done = self._cut_at_target

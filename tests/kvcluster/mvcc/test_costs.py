@@ -212,6 +212,27 @@ def test_a_compaction_step_frees_a_limited_number_of_bytes(monkeypatch: pytest.M
 
 
 @pytest.mark.pure
+def test_a_compaction_step_frees_a_limited_number_of_deleted_bytes(monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.setattr(compaction, "MAX_STEP_BYTES", 1000)
+    store = Store()
+    for number in range(50):
+        store.put(b"k%d" % number, b"v" * 400)
+    store.compact(store.revision)
+    store.finish_compaction()
+    txn = store.begin()
+    txn.delete_range(b"k", b"l")
+    txn.commit()
+    store.put(b"last", b"")
+    store.compact(store.revision)
+    while store.has_garbage:
+        before_bytes = store.size_bytes
+        store.compact_step(1000)
+        assert before_bytes - store.size_bytes < 2000
+    assert store.size_bytes < 100
+    store.check_invariants()
+
+
+@pytest.mark.pure
 def test_a_snapshot_step_encodes_a_limited_number_of_records():
     store = Store()
     for number in range(1000):

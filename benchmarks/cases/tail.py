@@ -43,6 +43,7 @@ TABLE = "application/json;as=Table;v=v1;g=meta.k8s.io"
 MERGE_PATCH, APPLY_PATCH = "application/merge-patch+json", "application/apply-patch+yaml"
 LEASES_PATH = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
 PODS_PATH = "/api/v1/namespaces/default/pods"
+CRD_PATH = "/apis/apiextensions.k8s.io/v1/customresourcedefinitions/things.g{}.example.com"
 WATCH_LIST_PATH = (
     f"{PODS_PATH}?watch=1&sendInitialEvents=true&allowWatchBookmarks=true&resourceVersionMatch=NotOlderThan"
 )
@@ -95,9 +96,17 @@ class Neighbor:
 
     def apply_crds(self, bodies: list[bytes]) -> bytes:
         for number, body in enumerate(bodies):
-            path = f"/apis/apiextensions.k8s.io/v1/customresourcedefinitions/things.g{number}.example.com"
-            self.request("PATCH", f"{path}?fieldManager=tail", APPLY_PATCH, body)
+            self.request("PATCH", f"{CRD_PATH.format(number)}?fieldManager=tail", APPLY_PATCH, body)
         return b""
+
+    def wait_for_crds(self, count: int) -> None:
+        """Waits until the CRDs are established, before which OpenAPI leaves them out. Raises RuntimeError."""
+        deadline_s = time.monotonic() + TIMEOUT_S
+        for number in range(count):
+            while not is_established(json.loads(decompress(self.request("GET", CRD_PATH.format(number))))):
+                if time.monotonic() > deadline_s:
+                    raise RuntimeError(f"the CRDs were not established within {TIMEOUT_S} s")
+                time.sleep(0.2)
 
 
 class Probe:
@@ -135,8 +144,7 @@ class Probe:
         self.figures[f"{name} p50"] = statistics.median(latencies_ms)
         self.figures[f"{name} p99"] = latencies_ms[math.ceil(0.99 * len(latencies_ms)) - 1]
         self.figures[f"{name} max"] = latencies_ms[-1]
-        body = running.result()
-        return gzip.decompress(body) if body.startswith(b"\x1f\x8b") else body
+        return decompress(running.result())
 
     async def _patch(self, due_s: float) -> float:
         """Changes the next Lease, and returns the seconds since `due_s`."""
@@ -146,6 +154,15 @@ class Probe:
         async with self._session.patch(path, data=body, headers={"Content-Type": MERGE_PATCH}) as response:
             await response.read()
         return time.monotonic() - due_s
+
+
+def decompress(body: bytes) -> bytes:
+    return gzip.decompress(body) if body.startswith(b"\x1f\x8b") else body
+
+
+def is_established(crd: dict[str, Any]) -> bool:
+    conditions = crd["status"].get("conditions") or []
+    return any(each["type"] == "Established" and each["status"] == "True" for each in conditions)
 
 
 def authorization(kubeconfig: Kubeconfig) -> dict[str, str]:
@@ -266,6 +283,7 @@ async def run_neighbors(plane: ControlPlane, pods: int, crds: int, interval_s: f
         bodies = [build_crd(number, "first release") for number in range(crds)]
         await probe.beside("apply-crds", partial(neighbor.apply_crds, bodies))
         get_openapi = partial(neighbor.request, "GET", "/openapi/v2", V2_MEDIA_TYPE)
+        neighbor.wait_for_crds(crds)
         await asyncio.sleep(SETTLE_S)  # kube-apiserver looks for changes of its documents once a second
         expect(await probe.beside("openapi-v2", get_openapi), "first release", crds)
         neighbor.apply_crds([build_crd(0, "second release")])

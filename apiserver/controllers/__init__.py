@@ -29,6 +29,12 @@ auth/               certificates, tokens and aggregated ClusterRoles
 policy_types        type-checks ValidatingAdmissionPolicies
 storage_migration   StorageVersionMigrations
 
+Further modules:
+
+reconcile_errors  logs the errors of one controller without repeating them at each retry, and remembers them for a failure
+                  report
+requeues          recognizes the reconciles of a user's controller that only poll, so that they do not hold the virtual clock
+
 Modules are loaded lazily, because a custom controller needs only the base class.
 
 Upstream: pkg/controller, which kube-controller-manager runs.

@@ -10,6 +10,8 @@ ranges      reads, on a view of the store
 outcomes    counts failed compares, empty ranges and the like, for the report of a failed test
 wire        encodes response bodies
 state       the replicated state
+applied     the result of applying a request, which the member hands from the applier to the RPC layer
+ops         the operation codes of log entries, one byte each
 """
 
 from kvcluster.apply import ops, txn_plan

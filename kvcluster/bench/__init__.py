@@ -22,6 +22,17 @@ sweep/                         the search for the knee
 report/                        text, files and plots
 cleanup, ownership             deletes the keys of load tests; tells them from other keys
 
+Further modules:
+
+dask           distributed load generation on a Dask cluster, for `--dask ADDRESS`
+durability     decides whether the store has lost acknowledged writes, for every workload and protocol
+histogram      a histogram of latencies that can be merged with others, and stored in a result file
+interruptions  why a run ends early
+observer       notices the failure of a member that has no clients of the run, by an idle connection to it
+offered_load   decides whether a run has put its planned load on the server
+progress       progress output of a load test: a bar on a terminal, lines in a log, or nothing
+workload       the interface between a worker process and its workload
+
 Servers are accessed only through kvcluster.client and kvcluster.wire; no server code is imported.
 The load tests for Kubernetes (apiserver/load) import only `driver` and this module, which has more names than `__all__` for them.
 

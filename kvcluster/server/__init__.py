@@ -16,6 +16,13 @@ http/                               HTTP on the client port: the JSON gateway an
 metrics                             the response of /metrics
 grpcio_transport                    the same gRPC methods served by grpc.aio, for comparison
 
+Further modules:
+
+disk_policy  decides when a member's disk is full, when to reclaim space, and when to raise and disarm NOSPACE (decision 0049)
+disk_space   polls and frees a member's disk, when disk_policy.py or Defragment asks for it (decision 0049)
+lease_clock  measures the time of leases for a member, which reads no clock
+queued_call  a gRPC call that queues its responses until a coroutine writes them (implements wire.ServiceCall)
+
 Modules are imported on first use, because an embedded member needs few of them.
 
 Upstream: server/embed.

@@ -21,6 +21,7 @@ metadata       gRPC metadata and timeouts
 codes          gRPC status codes
 limits         the limits of a connection
 call_counts    call counters, for metrics
+waiting        the input of streams that waits for a later turn, while the other calls of their connections go on
 
 Upstream: grpc-go's internal/transport.
 """

@@ -8,4 +8,5 @@ indexes             the completion indexes of Indexed Jobs
 backoff             the delay after a failed pod
 cron_job            creates Jobs on a schedule
 ttl_after_finished  deletes finished Jobs
+cron_timing         decides which scheduled time of a CronJob is due, and when the controller looks at the CronJob again
 """

@@ -10,4 +10,6 @@ dependents        the steps that delete or edit what the operator has created
 check_cases       turns scripts into experiments, and their recordings into results
 goals             decides whether a state meets a goal, with the comparison of the runs with a fault
 wording           the sentence and the steps that describe a violation
+additions         the checks of `drift` in which another client adds an annotation to a dependent, and the operator should
+                  keep it
 """

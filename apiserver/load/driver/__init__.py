@@ -6,7 +6,7 @@
     contents    checks the object of an event               connection  HTTP/1.1 on one socket
     encodings   JSON and protobuf                           isolation   keeps the objects from acting on others
     http2       HTTP/2 on one socket                    failover    chooses a server during an outage
-    allocations removes the values that only one object can have
+    allocations  removes the values that only one object can have
 
 kvcluster/bench loads this package by name, and only for a test of Kubernetes.
 """

@@ -10,6 +10,7 @@ admit            kubelet admission of pods and resizes
 assumptions      the record of what was assumed about containers
 restarts         restart conditions and backoff
 resizing         the conditions and events of in-place resizes
+termination_messages  the message in the status of a container that has exited
 
 Upstream: pkg/kubelet/status, pkg/kubelet/nodestatus and pkg/kubelet/lifecycle.
 """

@@ -9,6 +9,10 @@ The protocol depends on the client:
     kubectl, port-forward           SPDY in the messages of a WebSocket                         spdy_streams.py
     kubectl up to 1.29, client-go   SPDY on the connection itself                               spdy_streams.py
 
+commands        serves exec and attach, which connect a client to the standard streams of a process
+kubelet_server  the HTTP API of a kubelet, which the API server calls
+ports           serves port-forward, which connects a client to the ports of a pod
+
 Modules are loaded on first use, because most API servers serve no streams.
 
 Upstream: k8s.io/kubelet/pkg/cri/streaming.

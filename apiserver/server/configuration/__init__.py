@@ -10,6 +10,9 @@ authorization_config, authorization_webhook    the settings of authorization web
 node_graph        finds the objects of a node in the watch caches, for the Node authorizer
 oidc_issuers      fetches the keys of OIDC issuers, and verifies ID tokens with them
 stored_index      an index of objects, such as roles, for authorization decisions
+webhook_calls         the HTTP client for admission, conversion and authorization webhooks: posts a review to a URL or a
+                      Service
+webhook_certificates  warns if the certificate of a webhook has expired by the cluster's clock
 
 Upstream: apiserver/pkg/admission/configuration and the controllers of apiextensions-apiserver.
 """

@@ -15,6 +15,7 @@ replay       injects the faults of a baseline into the next server
 rejections   the errors that Kubernetes sends for each status code
 streams      response bodies that are cut or delayed
 contents     decodes the objects in request and response bodies
+outages      the API server is away, and then starts again
 
 The rules, and the storage of the log, are those of the store: kvcluster/harness/faults/.
 """

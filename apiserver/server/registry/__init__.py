@@ -15,6 +15,7 @@ apply            server-side apply
 leases           etcd leases for objects with a TTL
 event_limit      deletes the oldest events if there are too many
 writers          the authors of recent writes
+keys             rejects a namespace or a name that cannot be part of a key in the store
 
 Upstream: apiserver/pkg/registry/generic/registry.
 """

@@ -16,4 +16,11 @@ request_faults    faults of single requests
 request_log       the requests that clients have sent
 request_matching  selects requests, for faults and for queries of the log
 interceptor       passes each request through the log and the fault rules
+
+Further modules:
+
+clients        tells the clients of an in-process store apart, for fault rules and for the request log
+evidence       what the report of a failed test reads of an in-process cluster
+settings       which fields of a ServerConfig an in-process cluster honors, and which of its timeouts the cluster shortens
+storage_stall  what a request to a member does while that member's storage stalls, as during a defragmentation of etcd
 """

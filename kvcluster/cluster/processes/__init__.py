@@ -12,4 +12,11 @@ readiness      waits until they serve, or reports why they do not
 connections    connects to them as an administrator
 faults         crashes, pauses and network faults
 links          the settings of the proxy that injects network faults
+
+Further modules:
+
+loss_reports  the messages about data or a quorum that is gone for good, or would be
+losses        where the data of a cluster of processes is, and what is lost when its members exit
+orphans       finds the processes of a cluster whose state directory was deleted
+reserve       a file that keeps space free for the records of a state directory
 """

@@ -10,4 +10,5 @@ gateway_headers, gateway_body   the headers and the framing of these requests
 gateway_json, gateway_pieces    their JSON; the conversion of a large response in pieces
 health                          /health, /livez and /readyz
 plain_http, probe_connection    health checks and metrics without aiohttp, which is slow to load
+gateway_codec                   converts between JSON and protobuf with tables that are built once for each message type
 """

@@ -12,6 +12,17 @@ evaluator   syntax tree → a Python function, written with source; it uses runt
 estimator   estimates the worst-case cost of an expression; call_costs has the rule for each function
 functions/  the functions that expressions can call
 
+Further modules:
+
+call_costs  the estimated cost of each CEL function, and the size of its result
+calls       dispatches calls of CEL functions and operators
+errors      compile errors and evaluation errors of CEL expressions
+nodes       the abstract syntax tree (AST) of a CEL expression
+program     compiles CEL expressions to programs, and evaluates them within cost limits
+runtime     runtime helpers for compiled CEL expressions
+types       CEL's types
+values      CEL runtime values with no JSON equivalent, and CEL equality
+
 docs/decisions/0025-own-cel-evaluator.md explains why we do not use an existing CEL library.
 
 Upstream: cel-go, and apiserver/pkg/cel.

@@ -141,8 +141,10 @@ def measure_kube(size: int, timed: Timed) -> None:
         kube.restore(snapshot)
         kube.settle(timeout_s=TIMEOUT_S)
         measure_service_account(kube, size, timed)
-        timed("a late `crash_loop` by `image=`, until no pod is ready", crash_pods)
         timed("`kube.delete` of ten pods", lambda: [kube.delete(pod) for pod in dict.fromkeys(ten_pods)])
+        kube.restore(snapshot)
+        kube.settle(timeout_s=TIMEOUT_S)
+        timed("a late `crash_loop` by `image=`, until no pod is ready", crash_pods)  # last: it never rests
 
 
 def measure_etcd(size: int, timed: Timed) -> None:

@@ -10,6 +10,8 @@ import orjson
 import pytest
 
 from apiserver.client import Client
+from apiserver.errors import internal_error
+from apiserver.server.registry import registry
 from tests.apiserver.server.stores import Setup, run_servers, virtual_time
 
 CONFIG_MAPS = "/api/v1/namespaces/default/configmaps"
@@ -84,6 +86,22 @@ async def test_an_update_that_equals_the_cached_object_is_written():
 async def test_an_update_is_not_rejected_because_of_the_cached_object():
     async with with_outdated_cache() as setup:
         status, _ = await patch(setup, [{"op": "test", "path": "/data/a", "value": "new"}], JSON_PATCH)
+        assert status == 200
+
+
+@virtual_time
+async def test_an_update_does_not_fail_because_of_the_cached_object(monkeypatch: pytest.MonkeyPatch):
+    """Some errors that depend on the old object have the status 500, such as a webhook's patch that does not apply."""
+    find_update_errors = registry.find_update_errors
+
+    def fail_for_old_value(write, old: dict, *arguments):
+        if old.get("data") == {"a": "old"}:
+            raise internal_error("the object is outdated")
+        return find_update_errors(write, old, *arguments)
+
+    monkeypatch.setattr(registry, "find_update_errors", fail_for_old_value)
+    async with with_outdated_cache() as setup:
+        status, _ = await patch(setup, {"data": {"b": "added"}})
         assert status == 200
 
 

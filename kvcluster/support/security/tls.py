@@ -28,9 +28,9 @@ from kvcluster.support.timing import unpatched
 log = logging.getLogger(__name__)
 
 ALPN = ["h2", "http/1.1"]
+"""The ALPN protocols, in etcd's order of preference. A proxy that offers both needs h2 to pass gRPC on."""
 _CURVES = "X25519:P-256:P-384:P-521"
 _POST_QUANTUM_GROUPS = "X25519MLKEM768:SecP256r1MLKEM768:SecP384r1MLKEM1024"
-"""The ALPN protocols, in etcd's order of preference. A proxy that offers both needs h2 to pass gRPC on."""
 RELOAD_TICKS = 10
 """The number of ticks between checks for changed files of the peer port.
 

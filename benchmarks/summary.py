@@ -75,10 +75,14 @@ def build_summary(comparisons: Sequence[Comparison]) -> str:
 
 def build_headlines(comparisons: Sequence[Comparison]) -> str:
     """Builds the block of the project's README.md: the headline rows, and the counts that show how typical they are."""
-    headlines = [each for each in comparisons if each.row.figure in each.case.headlines]
+    lines = ["| measurement | peer | kvcluster |", "|---|---|---|"]
+    for each in comparisons:
+        if each.row.figure in each.case.headlines:
+            link = f"[{each.row.title}](benchmarks/README.md#{each.anchor})"
+            lines.append(format_line([link, each.peer, _describe_result(each)]))
     score = _count(comparisons, is_peer_ours=False)
-    return (
-        f"{_build_table(headlines, 'benchmarks/README.md')}\n\n"
+    return "\n".join(lines) + (
+        "\n\n"
         f"Of all {score.rows} measurements beside another product, kvcluster wins {score.wins}, ties {score.ties} "
         f"and loses {score.losses}.\n[The summary](benchmarks/README.md#summary) lists every loss."
     )
@@ -95,11 +99,11 @@ def _count(comparisons: Sequence[Comparison], *, is_peer_ours: bool) -> Score:
     )
 
 
-def _build_table(comparisons: Sequence[Comparison], page: str = "") -> str:
-    """Builds a table whose rows link to their cases. `page` is the path of benchmarks/README.md from another page."""
+def _build_table(comparisons: Sequence[Comparison]) -> str:
+    """Builds a table whose rows link to their cases."""
     lines = ["| measurement | peer | kvcluster | the peer | so kvcluster |", "|---|---|---|---|---|"]
     for each in comparisons:
-        link = f"[{each.row.title}]({page}#{each.anchor})"
+        link = f"[{each.row.title}](#{each.anchor})"
         figures = [format_median(each.samples[side], each.row.unit) for side in (NOW, PEER)]
         lines.append(format_line([link, each.peer, *figures, _describe_result(each)]))
     return "\n".join(lines)

@@ -5,6 +5,8 @@ from __future__ import annotations
 CLUSTER_GUESSES = {
     "exists has": '`get("pod/web")` returns None for a missing object',
     "nodes": '`list("nodes")` returns the objects, and `node("node-0")` returns a handle',
+    "kill drain cordon uncordon taint reboot": 'a node has a handle, such as `node("node-0").fail()`; for a pod, use `delete`',
+    "create_namespace": 'use `create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}})`',
     "time clock": "`now_s()` returns the time, and `advance` moves it",
     "sleep tick": '`advance` moves a clock with time="manual", and `wait` waits for an object',
     "describe": "`get` returns an object, `events` its Events, and `why` explains why it is not ready",

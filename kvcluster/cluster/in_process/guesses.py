@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-_CLIENT = "connect a client to `url`, such as `kvcluster.client.sync.connect(etcd.url)`"
+_CLIENT = "connect a client to `url`, such as `kvcluster.client.sync.connect(etcd.url)`, which takes bytes"
 GUESSES = {
     "client": f"{_CLIENT}; `aio.client()` returns an asyncio client",
     "watch lease grant lock txn transaction range": f"the cluster has only put, get, keys and delete; {_CLIENT}",
     "endpoint endpoints address": "`url` is the address of one member, and `urls` has those of all",
     "members": "`status()` lists the members, and `member(0)` returns a handle",
     "kill pause resume restart": 'that is a method of a member, such as `member("leader")` or `member(0)`',
+    "save backup": "`snapshot()` returns a state for `restore`; `kvcluster snapshot save --endpoints URL FILE` writes a file",
     "set write": "use `put`",
     "get_prefix list": "`keys(prefix)` lists the keys with a prefix",
     "time clock sleep": "`now_s()` returns the time, and `advance` moves it",

@@ -19,7 +19,12 @@ from pathlib import Path
 from types import NoneType, UnionType
 from typing import Annotated, Any, Literal, Union, cast, get_args, get_origin, get_type_hints, is_typeddict
 
-from kvcluster.support.configuration.arguments import check_call, explain_misplaced_string, find_type_parameters
+from kvcluster.support.configuration.arguments import (
+    check_call,
+    explain_misplaced_string,
+    find_type_parameters,
+    give_example,
+)
 
 PLAIN_TYPES = (str, bytes, int, float, NoneType, dict, list, tuple)
 """The types whose checks are remembered. Others are not, because each mock has a class of its own."""
@@ -79,10 +84,10 @@ def check_types(function: Callable[..., object], arguments: Sequence[object], op
             try:
                 parameters.check(name, value)
             except TypeError as error:
-                is_misplaced = isinstance(value, str) and name not in options
-                raise TypeError(
-                    f"{error}{explain_misplaced_string(function, arguments) if is_misplaced else ''}"
-                ) from None
+                hint = give_example(name)
+                if isinstance(value, str) and name in names[: len(arguments)]:
+                    hint = explain_misplaced_string(function, arguments)
+                raise TypeError(f"{error}{hint}") from None
     if parameters.variadic:
         for value in arguments[len(names) :]:
             parameters.check(parameters.variadic, value)

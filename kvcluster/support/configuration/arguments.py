@@ -16,6 +16,9 @@ from contextlib import suppress
 from types import SimpleNamespace
 from typing import Any, Concatenate, get_args, get_type_hints
 
+EXAMPLES = {"label_selector": '"app=web"', "until": "lambda current: …"}
+"""Values for the parameters whose type does not tell a user what to write."""
+
 
 def with_arguments_of[**P, S](
     source: Callable[P, object],
@@ -86,7 +89,9 @@ def check_call(
             from difflib import get_close_matches  # noqa: PLC0415 - only invalid calls need it
 
             matches = get_close_matches(name, accepted, n=1)
-            hint = f"did you mean {matches[0]!r}?" if matches else f"it has {', '.join(accepted) or 'none'}"
+            hint = f"it has {', '.join(accepted) or 'none'}"
+            if matches:
+                hint = f"did you mean {matches[0]!r}{give_example(matches[0])}?"
             if name == "name":
                 hint = _suggest_reference(signature, (*arguments, options[name])) or hint
             raise TypeError(f"{title} has no argument {name!r}; {hint}") from None
@@ -94,6 +99,11 @@ def check_call(
         signature.bind(*arguments, **options)
     except TypeError as error:
         raise TypeError(f"{title}: {error}{_suggest_keywords(signature, accepted, arguments)}") from None
+
+
+def give_example(name: str) -> str:
+    """Returns the end of a message that shows a value for a parameter, if it needs an example; or else ""."""
+    return f", as in {name}={EXAMPLES[name]}" if name in EXAMPLES else ""
 
 
 def explain_misplaced_string(function: Callable[..., object], arguments: Sequence[object]) -> str:
@@ -120,6 +130,7 @@ def _suggest_keywords(signature: inspect.Signature, accepted: Mapping[str, Any],
         }
         if names := [name for name in accepted if name not in positional]:
             return f"; these arguments need their names: {', '.join(names)}"
+        return f"; it takes {', '.join(accepted) or 'none'}"
     return ""
 
 

@@ -19,7 +19,10 @@ class ExplainsGuesses:
     """A base for the classes that a test uses. Its AttributeError names what to use."""
 
     _guesses: ClassVar[Mapping[str, str]] = {}
-    """Advice for guesses that resemble no name of the class. A key has one or several names, separated by spaces."""
+    """Advice for guesses that resemble no name of the class. A key has one or several names, separated by spaces.
+
+    The advice for a verb, such as "kill", also answers the names that begin with it, such as "kill_leader".
+    """
 
     if not TYPE_CHECKING:  # type checkers would accept every name
 
@@ -41,12 +44,16 @@ def raise_missing_attribute(owner: ExplainsGuesses, name: str) -> NoReturn:
 def _advise(owner: ExplainsGuesses, name: str) -> str:
     from difflib import get_close_matches  # noqa: PLC0415 - only an error needs it
 
-    for names, advice in owner._guesses.items():
-        if name in names.split():
-            return advice
+    guesses = {guess: advice for names, advice in owner._guesses.items() for guess in names.split()}
+    if name in guesses:
+        return guesses[name]
     public = [each for each in dir(owner) if not each.startswith("_")]
-    if (verb := name.partition("_")[0]) in public:  # such as "wait_for"
+    verb = name.partition("_")[0]
+    if verb in public:  # such as "wait_for"
         return f"did you mean {verb!r}?"
+    # "kill_leader" gets the advice for "kill", and not the similar "wait_leader". But "run_operater" is only misspelled.
+    if verb in guesses and not any(each.startswith(f"{verb}_") for each in public):
+        return guesses[verb]
     if similar := get_close_matches(name, public, n=1, cutoff=MIN_SIMILARITY):
         return f"did you mean {similar[0]!r}?"
     return f"it has {', '.join(public)}"

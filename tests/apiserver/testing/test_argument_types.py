@@ -36,7 +36,9 @@ MISTAKES = {
     "kube.kubeconfig('alice', groups='admins')": "groups 'admins': expected a list",
     "kube.advance(True)": "seconds True: expected a number or timedelta",
     "kube.get('pod/web', namespace=7)": "namespace 7: expected a string",
-    "kube.list('pods', label_selector={'app': 'web'})": "label_selector {'app': 'web'}: expected a string or None",
+    "kube.list('pods', label_selector={'app': 'web'})": (
+        "label_selector {'app': 'web'}: expected a string or None, as in label_selector=\"app=web\""
+    ),
     "kube.fail(name=b'web')": "name b'web': expected a string",
     "kube.fail(optional='no')": "optional 'no': expected true or false",
     "kube.hold_events(after={'nth': True})": "after['nth'] True: expected a whole number",

@@ -68,7 +68,7 @@ def test_a_wrong_name_of_an_argument_gets_the_right_one() -> None:
         )
         assert says(
             lambda: kube.node("node-0").cordon(True),  # type: ignore[call-arg]
-            "cordon(): too many positional arguments",
+            "cordon(): too many positional arguments; it takes none",
         )
 
 

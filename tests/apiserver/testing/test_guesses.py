@@ -44,6 +44,18 @@ def clusters():
         ("etcd.endpoints", "`urls`"),
         ("etcd.leader.kill()", 'write member("leader").kill(…)'),
         ("etcd.member(0).crash()", "kill"),
+        ('kube.fail("create", "pods", status=500)', "need their names: verb=, resource="),
+        ('kube.list("pods", labels={"app": "web"})', 'label_selector="app=web"'),
+        ('kube.list("pods", label_selector={"app": "web"})', 'label_selector="app=web"'),
+        ('kube.wait("deployment/web", until={"replicas": 1})', "until=lambda"),
+        ("kube.create_namespace", '"kind": "Namespace"'),
+        ("kube.run_operater", "did you mean 'run_operator'?"),
+        ("etcd.lock", "which takes bytes"),
+        ("kube.kill_node", 'such as `node("node-0").fail()`'),
+        ("etcd.kill_leader", 'member("leader")'),
+        ("etcd.watch_prefix", "connect(etcd.url)"),
+        ('etcd.snapshot("backup.db")', "it takes none"),
+        ("etcd.save_snapshot", "kvcluster snapshot save"),
     ],
 )
 def test_a_wrong_guess_is_told_what_to_write(clusters, guess: str, advice: str):

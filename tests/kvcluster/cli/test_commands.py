@@ -85,7 +85,7 @@ def test_up_status_down(kvcluster: Command, tmp_path: Path):
     try:
         urls = re.findall(r"export ETCDCTL_ENDPOINTS=(.*)", up.out)[0].split(",")
         assert len(urls) == 3
-        assert "need `up --faults`; that restart loses all writes unless you use --data-dir" in up.out
+        assert "need `up --faults`, after a `down` that deletes the data, unless `up` had --data-dir" in up.out
         members = json.loads(kvcluster("status", "--json").out)
         assert [member["url"] for member in members] == urls
         assert [member["name"] for member in members] == ["m0", "m1", "m2"]

@@ -185,6 +185,8 @@ MAPS = "/api/v1/namespaces/default/configmaps"
 LEASES = "/apis/coordination.k8s.io/v1/namespaces/default/leases"
 JSON, MERGE_PATCH = "application/json", "application/merge-patch+json"
 SELECTORS = ("one selector", "different selectors")
+KEEP_ALIVE_S = 40
+"""kube-apiserver 1.37 closes a connection that has had no request for 90 s. A busy host takes longer to connect all clients."""
 
 
 def build_crowd(kubeconfig_file: Path) -> Crowd:
@@ -209,6 +211,18 @@ async def connect_renewer(kubeconfig_file: Path) -> Request:
 async def measure_watches(kubeconfig_file: Path, probe: Probe, selectors: str, size: Size) -> Figures:
     crowd = build_crowd(kubeconfig_file)
 
+    async def keep_alive() -> None:
+        while True:
+            await asyncio.sleep(KEEP_ALIVE_S)
+            for number in range(len(crowd.connections)):
+                crowd.open(number, "GET", "/version", JSON).send_and_forget(b"")
+
+    async def connect() -> None:
+        async with asyncio.TaskGroup() as group:
+            keeping = group.create_task(keep_alive())
+            await crowd.connect(size.connections)
+            keeping.cancel()
+
     async def open_watches() -> None:
         for number in range(size.streams):
             selector = f"app,team!%3Dt{number if selectors == 'different selectors' else 0}"
@@ -224,7 +238,7 @@ async def measure_watches(kubeconfig_file: Path, probe: Probe, selectors: str, s
         crowd.close()
         await asyncio.sleep(size.streams / 4000)
 
-    connecting = await probe.measure(crowd.connect(size.connections))
+    connecting = await probe.measure(connect())
     await crowd.call("POST", MAPS, json.dumps({"metadata": {"name": "watched", "labels": {"app": "a"}}}).encode(), JSON)
     opening = await probe.measure(open_watches())
     changing = await probe.measure(change())

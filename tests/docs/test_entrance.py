@@ -15,11 +15,12 @@ OVERVIEW = (ROOT / "docs/all-pages.md").read_text()
 
 
 def count_words(page: Path) -> int:
-    return len(page.read_text().split())
+    """Leaves out the figures that the benchmarks write."""
+    return len(re.sub(r"<!-- speed: begin -->.*<!-- speed: end -->", "", page.read_text(), flags=re.S).split())
 
 
-def test_the_readme_has_at_most_950_words():
-    assert count_words(ROOT / "README.md") <= 950
+def test_the_readme_has_at_most_850_words():
+    assert count_words(ROOT / "README.md") <= 850
 
 
 def test_the_front_page_shows_the_test_of_the_readme():

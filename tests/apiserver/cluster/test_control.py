@@ -124,7 +124,7 @@ def test_wrong_requests_are_explained(kube: LocalCluster):
     code, message = send(kube.url, "node-7/kill")
     assert code == 400 and "available nodes: node-0, node-1" in message
     assert send(kube.url, "nodes/kill")[0] == 400
-    assert send(kube.url, "advance", {"seconds": "many"}) == (400, "seconds 'many': expected a number")
+    assert send(kube.url, "advance", {"seconds": "many"}) == (400, "seconds 'many': expected a number or timedelta")
     assert send(kube.url, "advance", {}) == (400, 'expected a duration, such as {"seconds": 60}')
     assert send(kube.url, "node-0/kill", method="GET")[0] == 405
     assert send(kube.url, "members")[0] == 405

@@ -120,6 +120,8 @@ class StoreWatch:
         self._next_request_done = asyncio.Event()
         # Returns the revision of a store in the same process, or of a key in it, without waiting.
         self._find_revision: Callable[..., int | None] | None = getattr(kv, "find_revision", None)
+        self.is_remote = self._find_revision is None
+        """Whether the store is in another process, so that confirming a cached object always takes a round trip."""
         self._local_reads = 0
         self._has_exact_progress = False
         self._progress_timer: asyncio.TimerHandle | None = None
@@ -367,11 +369,6 @@ class StoreWatch:
                 if self.revision < revision or not self.is_open:
                     self._waiting = [waiter for waiter in self._waiting if waiter[1] is not future]
         return True
-
-    @property
-    def is_remote(self) -> bool:
-        """Whether the store is in another process, so that confirming a cached object always takes a round trip."""
-        return self._find_revision is None
 
     def is_current(self, key: bytes, revision: int) -> bool:
         """Returns whether `revision` is the newest revision of a key. Returns False if that is unknown without waiting."""

@@ -339,8 +339,8 @@ class WatchCache:
         return stored if stored is not None and self.store_watch.is_current(stored.key, stored.revision) else None
 
     def guess_newest(self, namespace: str, name: str) -> Stored | None:
-        """Returns an object that is probably current, if `read` would have to ask a remote store. Otherwise returns None."""
-        if not (self.is_listed and self.store_watch.is_remote and self.store_watch.is_open):
+        """Returns an object that is probably current, without asking the store; None if there is no good guess."""
+        if not (self.is_listed and self.store_watch.is_open):
             return None
         stored = self.find(namespace, name)
         return None if stored is None else self._written.get(stored.key, stored)

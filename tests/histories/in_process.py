@@ -10,6 +10,7 @@ import asyncio
 import tempfile
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
+from datetime import timedelta
 from random import Random
 from typing import Any, NamedTuple
 
@@ -68,7 +69,7 @@ class _AdvancingClock(VirtualClock):
             loop.io_count = 0
         return loop
 
-    async def advance(self, seconds: float = 0, **units: float) -> None:
+    async def advance(self, seconds: float | timedelta = 0, **units: float) -> None:
         async with asyncio.TaskGroup() as tasks:
             advancing = tasks.create_task(super().advance(seconds, **units))
             while not advancing.done():

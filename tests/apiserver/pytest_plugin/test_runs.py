@@ -247,7 +247,7 @@ def test_unknown_argument(kube):
     assert re.search(r"\nLast requests:\n.*\n.*another-client +v1 +create +pods +default/web +201", report)
     assert "Changes:\n… pods/web; `pytest -vv` shows all changes" in report
     assert "Not ready:\n  pod/web: Pending: 0/1 nodes are available: 1 node(s) didn't match" in report
-    assert "runs real images):\n  pod default/job, container c: `./migrate` keeps running\n" in report
+    assert "runs your program):\n  pod default/job, container c: `./migrate` keeps running\n" in report
     assert "nothing is known: the cluster was stopped" in report
     assert "Keys: greeting" in report
     assert "the marker kube takes named arguments only, such as seed=2" in report

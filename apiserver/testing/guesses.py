@@ -4,6 +4,7 @@ from __future__ import annotations
 
 CLUSTER_GUESSES = {
     "exists has": '`get("pod/web")` returns None for a missing object',
+    "pod": '`get("pod/web")` returns the object, and `pods(name="web")` returns a handle for rules such as `crash_loop()`',
     "nodes": '`list("nodes")` returns the objects, and `node("node-0")` returns a handle',
     "kill drain cordon uncordon taint reboot": 'a node has a handle, such as `node("node-0").fail()`; for a pod, use `delete`',
     "create_namespace": 'use `create({"apiVersion": "v1", "kind": "Namespace", "metadata": {"name": "shop"}})`',

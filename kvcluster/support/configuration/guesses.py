@@ -37,7 +37,8 @@ def raise_missing_attribute(owner: ExplainsGuesses, name: str) -> NoReturn:
     except AttributeError as error:
         if name.startswith("_") or hasattr(type(owner), name):  # in the latter case, a property has raised the error
             raise
-        raise AttributeError(f"{error}; {_advise(owner, name)}") from None
+        # Without a name, a traceback adds no suggestion of its own, such as `leader` for `lease`.
+        raise AttributeError(f"{error}; {_advise(owner, name)}", name=None, obj=owner) from None
     raise AttributeError(name)
 
 
@@ -54,6 +55,8 @@ def _advise(owner: ExplainsGuesses, name: str) -> str:
     # "kill_leader" gets the advice for "kill", and not the similar "wait_leader". But "run_operater" is only misspelled.
     if verb in guesses and not any(each.startswith(f"{verb}_") for each in public):
         return guesses[verb]
+    if longer := [each for each in public if each.startswith(f"{name}_")]:  # such as "crash_loop" for "crash"
+        return f"did you mean {' or '.join(map(repr, longer))}?"
     if similar := get_close_matches(name, public, n=1, cutoff=MIN_SIMILARITY):
         return f"did you mean {similar[0]!r}?"
     return f"it has {', '.join(public)}"

@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import re
+import traceback
 import warnings
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 
 from apiserver import AssumedOutcomeWarning, LocalCluster
 from apiserver.testing.guesses import CLUSTER_GUESSES, NODE_GUESSES, PODS_GUESSES
 from kvcluster import Cluster
+from kvcluster.client.sync import connect
 from kvcluster.cluster.in_process.guesses import GUESSES
 from kvcluster.harness.faults.checks import find_checks, judge_test
 from tests.helpers.builders import job
@@ -44,6 +47,8 @@ def clusters():
         ("etcd.endpoints", "`urls`"),
         ("etcd.leader.kill()", 'write member("leader").kill(…)'),
         ("etcd.member(0).crash()", "kill"),
+        ("kube.pod", 'pods(name="web")'),
+        ("kube.pods().crash()", "did you mean 'crash_loop'?"),
         ('kube.fail("create", "pods", status=500)', "need their names: verb=, resource="),
         ('kube.list("pods", labels={"app": "web"})', 'label_selector="app=web"'),
         ('kube.list("pods", label_selector={"app": "web"})', 'label_selector="app=web"'),
@@ -61,6 +66,22 @@ def clusters():
 def test_a_wrong_guess_is_told_what_to_write(clusters, guess: str, advice: str):
     with pytest.raises((AttributeError, TypeError), match=re.escape(advice)):
         eval(guess, dict(clusters))
+
+
+def test_the_advice_for_a_lease_and_for_a_watch_works(clusters):
+    etcd = clusters["etcd"]
+
+    def read_advice(name: str) -> str:
+        with pytest.raises(AttributeError) as raised:
+            getattr(etcd, name)
+        [message] = traceback.format_exception_only(raised.value)
+        assert "Did you mean" not in message
+        return re.findall("`(.*?)`", message)[-1]
+
+    with connect(etcd.url) as client, client.watch(b"key") as watcher:
+        eval(read_advice("lease"), {"client": client})
+        version = eval(read_advice("watch"), {"client": SimpleNamespace(watch=lambda _: watcher)})
+    assert version.value == b"value" and version.lease
 
 
 def test_no_guess_is_an_alias(clusters):

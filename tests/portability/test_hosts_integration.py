@@ -125,7 +125,7 @@ def test_the_examples_of_the_readme_print_what_it_shows(host: Host, tmp_path: Pa
     outputs = OUTPUT.findall(readme)
     assert len(examples) == len(outputs) == 3
 
-    up = f"kvcluster up --timeout {WAIT_S}"
+    up = f"kvcluster up --timeout {WAIT_S // 2}"  # its error must come before the shell's timeout
     if host.is_pod:
         if shutil.which("unshare") is None or subprocess.run([*UNSHARE, "true"], capture_output=True).returncode:
             pytest.skip("the host forbids user namespaces")

@@ -10,7 +10,8 @@ import ipaddress
 import os
 import sys
 import threading
-from collections.abc import Callable
+from collections import deque
+from collections.abc import Callable, Iterable
 from contextlib import suppress
 from enum import Enum, auto
 from functools import cache
@@ -39,15 +40,39 @@ class Holder(Enum):
 
 
 class _Listing(NamedTuple):
-    """The sockets of a process, and the monotonic time at which their listing began."""
+    """The sockets of a process, and the monotonic time at which their listing began.
+
+    Attributes:
+        ports: The local ports of all its sockets, also of those that listen.
+    """
 
     begun_s: float
     connections: frozenset[Connection]
+    ports: frozenset[int]
+
+
+class _Search(NamedTuple):
+    """The listings of the admitted processes that a search has read.
+
+    Attributes:
+        is_complete: False if the system hides the sockets of one of those processes.
+    """
+
+    begun_s: float
+    listings: dict[psutil.Process, _Listing]
+    is_complete: bool
 
 
 _holders: dict[psutil.Process, _Listing] = {}
 """The processes of recent clients, the most recent last."""
 _lock = threading.Lock()
+_full_searches: deque[_Search] = deque(maxlen=SEARCHES)
+"""The latest searches of all processes. Each of them counts for every client that had connected before it began.
+
+A client that has closed its socket is in no process. If each such client had its own searches, then on a busy host one client's
+timeout would delay its retry until that timed out too, without an end.
+"""
+_full_search_lock = threading.Lock()
 
 
 def find_holder(client: Address, server: Address, accepted_s: float, is_admitted: Callable[[int], bool]) -> Holder:
@@ -59,36 +84,43 @@ def find_holder(client: Address, server: Address, accepted_s: float, is_admitted
         is_admitted: Whether a UID may use the port.
     """
     client, server, is_admitted = _normalize(client), _normalize(server), cache(is_admitted)
+    wanted = (client, server)
     is_complete, shows_sockets = True, False
-    for _ in range(SEARCHES):
+    for number in range(SEARCHES):
         try:
             this = psutil.Process()
             with _lock:
                 likely = dict.fromkeys([*reversed(_holders), this])
-            if _search(list(likely), (client, server), accepted_s, is_admitted) is Holder.ADMITTED:
+            if _remember_holder(_search(likely, wanted, accepted_s, is_admitted), wanted, accepted_s):
                 return Holder.ADMITTED
-            others = [process for process in psutil.process_iter() if process not in likely]
-            found = _search(others[::-1], (client, server), accepted_s, is_admitted)  # clients tend to be new processes
-            if found is Holder.ADMITTED:
-                return found
-            is_complete = found is not Holder.UNKNOWN
-            shows_sockets |= (server, client) in _list_sockets(this, accepted_s).connections
+            with _full_search_lock:
+                if any(_remember_holder(search, wanted, accepted_s) for search in _full_searches):
+                    return Holder.ADMITTED
+                if sum(search.begun_s > accepted_s for search in _full_searches) <= number:
+                    begun_s = unpatched.monotonic()
+                    newest_first = list(psutil.process_iter())[::-1]  # clients tend to be new processes
+                    search = _search(newest_first, wanted, begun_s, is_admitted)
+                    if _remember_holder(search, wanted, accepted_s):
+                        return Holder.ADMITTED
+                    _full_searches.append(search)
+                is_complete = _full_searches[-1].is_complete
+            # The connection itself is no evidence, because the client can remove it with a reset.
+            shows_sockets |= server[1] in _list_sockets(this, accepted_s).ports
         except psutil.Error, OSError:
             is_complete = False
-        accepted_s = unpatched.monotonic()
 
     # Linux hides the sockets of some of the user's processes, such as those of sshd and those in other PID namespaces.
     if (uids := _read_socket_table()) and ((server, client) in uids or shows_sockets):
-        uid = uids.get((client, server))
+        uid = uids.get(wanted)
         return Holder.ADMITTED if uid is not None and is_admitted(uid) else Holder.OTHER
     return Holder.OTHER if is_complete and shows_sockets else Holder.UNKNOWN
 
 
 def _search(
-    processes: list[psutil.Process], wanted: Connection, accepted_s: float, is_admitted: Callable[[int], bool]
-) -> Holder:
-    """Returns UNKNOWN if no admitted process has the socket, but the system hides the sockets of one of them."""
-    result = Holder.OTHER
+    processes: Iterable[psutil.Process], wanted: Connection, since_s: float, is_admitted: Callable[[int], bool]
+) -> _Search:
+    """Lists the sockets of the admitted processes, until one of them has the wanted socket."""
+    listings, is_complete = {}, True
     for process in processes:
         try:
             uid = process.uids().effective if hasattr(os, "geteuid") else None
@@ -97,21 +129,29 @@ def _search(
         except psutil.Error:  # it has exited, or belongs to a user whom this one may not ask about
             continue
         try:
-            listing = _list_sockets(process, accepted_s)
+            listings[process] = _list_sockets(process, since_s)
         except psutil.NoSuchProcess:
             continue
         except psutil.AccessDenied:
             if uid != 0:  # root's processes are always hidden, so root cannot be told from other users
-                result = Holder.UNKNOWN
+                is_complete = False
             continue
-        if wanted in listing.connections:
+        if wanted in listings[process].connections:
+            break
+    return _Search(since_s, listings, is_complete)
+
+
+def _remember_holder(search: _Search, wanted: Connection, accepted_s: float) -> bool:
+    """Returns whether a search has seen the socket after `accepted_s`. If so, its process is searched first from now on."""
+    for process, listing in search.listings.items():
+        if listing.begun_s >= accepted_s and wanted in listing.connections:
             with _lock:
                 _holders.pop(process, None)
                 _holders[process] = listing
                 if len(_holders) > MAX_HOLDERS:
                     del _holders[next(iter(_holders))]
-            return Holder.ADMITTED
-    return result
+            return True
+    return False
 
 
 def _list_sockets(process: psutil.Process, since_s: float) -> _Listing:
@@ -120,8 +160,9 @@ def _list_sockets(process: psutil.Process, since_s: float) -> _Listing:
         listing = _holders.get(process)
         if listing is None or listing.begun_s <= since_s:
             begun_s = unpatched.monotonic()
-            connected = [found for found in process.net_connections("tcp") if found.laddr and found.raddr]
-            listing = _Listing(begun_s, frozenset((_normalize(one.laddr), _normalize(one.raddr)) for one in connected))
+            bound = [found for found in process.net_connections("tcp") if found.laddr]
+            connections = frozenset((_normalize(one.laddr), _normalize(one.raddr)) for one in bound if one.raddr)
+            listing = _Listing(begun_s, connections, frozenset(_normalize(one.laddr)[1] for one in bound))
             if process in _holders:
                 _holders[process] = listing
         return listing

@@ -4,10 +4,11 @@ import asyncio
 import json
 import os
 import socket
+import struct
 import subprocess
 import sys
 import threading
-from contextlib import closing
+from contextlib import ExitStack, closing
 from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
@@ -19,7 +20,7 @@ import pytest
 from kvcluster import AsyncCluster, Cluster, ProcessCluster, Server, ServerConfig
 from kvcluster.support.errors import ClusterError
 from kvcluster.support.sockets import holders, owners
-from kvcluster.support.sockets.owners import is_admitted, is_other_user
+from kvcluster.support.sockets.owners import is_admitted, is_other_user, prepare_search
 from kvcluster.support.sockets.rejection import MAX_RESPONSES, STORE_DENIAL, Rejection
 from tests.helpers.other_user import disown_clients
 from tests.helpers.waiting import WAIT_S
@@ -122,6 +123,47 @@ async def test_a_search_does_not_block_the_loop_and_loses_no_bytes(no_sock_diag,
             await cluster.put("the loop", "runs")
             may_search.set()
             assert b" 200 " in await reader.readline()
+
+
+def test_clients_that_have_given_up_share_their_searches(no_sock_diag, monkeypatch):
+    # Otherwise each timeout on a busy host delays the retry, and `kvcluster up` never sees that its members are ready.
+    searches = []
+    monkeypatch.setattr(psutil, "process_iter", lambda: searches.append(1) or [psutil.Process()])
+    with socket.create_server(("127.0.0.1", 0)) as listener, ExitStack() as sockets:
+        waiting = []
+        for _ in range(10):
+            socket.create_connection(listener.getsockname()).close()
+            waiting.append(prepare_search(sockets.enter_context(listener.accept()[0])))
+        assert all(is_rejected() for is_rejected in waiting)
+    assert len(searches) == holders.SEARCHES
+
+
+def test_a_search_says_nothing_about_a_later_client(no_sock_diag):
+    connect = "import socket, sys; s = socket.create_connection(('127.0.0.1', int(sys.argv[1]))); sys.stdin.read()"
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(WAIT_S)
+        socket.create_connection(listener.getsockname()).close()
+        with listener.accept()[0] as accepted:
+            assert is_other_user(accepted)
+        command = [sys.executable, "-c", connect, str(listener.getsockname()[1])]
+        with subprocess.Popen(command, stdin=subprocess.PIPE), listener.accept()[0] as accepted:
+            assert not is_other_user(accepted)
+
+
+def test_a_client_that_resets_its_connection_during_the_search_is_rejected(no_sock_diag, caplog):
+    # Its request may have been read already.
+    with (
+        socket.create_server(("127.0.0.1", 0)) as listener,
+        socket.create_connection(listener.getsockname()) as client,
+        listener.accept()[0] as accepted,
+    ):
+        is_rejected = prepare_search(accepted)
+        client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        client.close()
+        with pytest.raises(ConnectionResetError):
+            accepted.recv(1)
+        assert is_rejected()
+    assert "admit all users" not in caplog.text
 
 
 def test_a_system_that_shows_no_sockets_admits_everybody_and_logs_that_once(no_sock_diag, monkeypatch, caplog):

@@ -91,23 +91,27 @@ async def _until_ready(member: MemberProcess, last_errors: dict[str, str]) -> No
 
     Learners reject such reads, and only need a leader. The last error is stored in `last_errors` under the member's name.
     """
+    timeout_s = QUERY_TIMEOUT_S
     while True:
         await _until_serving(member)
+        deadline_s = unpatched.monotonic() + timeout_s
         try:
-            await _check_ready(member)
+            await _check_ready(member, timeout_s)
             return
         except STORE_ERRORS as error:
             last_errors[member.name] = str(error) or type(error).__name__
+            if unpatched.monotonic() >= deadline_s:
+                timeout_s *= 2  # on a busy host, every attempt with the same timeout could fail in the same way
             await unpatched.sleep(PROBE_INTERVAL_S)
 
 
-async def _check_ready(member: MemberProcess) -> None:
+async def _check_ready(member: MemberProcess, timeout_s: float) -> None:
     """Raises OSError or KvClusterError unless the member is ready."""
     from kvcluster.client import connect  # noqa: PLC0415 - `kvcluster env` needs no client
 
     tls = client_tls(member.flags)
     try:
-        async with await connect(member.client_url, timeout_s=QUERY_TIMEOUT_S, tls=tls) as client:
+        async with await connect(member.client_url, timeout_s=timeout_s, tls=tls) as client:
             status = await client.status()
             if not status.is_learner:
                 await client.get(b"health")

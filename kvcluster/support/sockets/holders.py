@@ -43,11 +43,12 @@ class _Listing(NamedTuple):
     """The sockets of a process, and the monotonic time at which their listing began.
 
     Attributes:
+        connections: The TCP state of each connected socket.
         ports: The local ports of all its sockets, also of those that listen.
     """
 
     begun_s: float
-    connections: frozenset[Connection]
+    connections: dict[Connection, str]
     ports: frozenset[int]
 
 
@@ -62,17 +63,20 @@ class _Search(NamedTuple):
     listings: dict[psutil.Process, _Listing]
     is_complete: bool
 
+    def has(self, wanted: Connection) -> bool:
+        return any(wanted in listing.connections for listing in self.listings.values())
+
 
 _holders: dict[psutil.Process, _Listing] = {}
 """The processes of recent clients, the most recent last."""
 _lock = threading.Lock()
-_full_searches: deque[_Search] = deque(maxlen=SEARCHES)
-"""The latest searches of all processes. Each of them counts for every client that had connected before it began.
+_shared_searches: deque[_Search] = deque(maxlen=SEARCHES)
+"""The latest searches for clients that have closed their side. Each counts for all such clients that connected before it began.
 
-A client that has closed its socket is in no process. If each such client had its own searches, then on a busy host one client's
-timeout would delay its retry until that timed out too, without an end.
+Most of those clients have gone, so their searches read all processes. If each had its own, then on a busy host one client's
+timeout would delay its retry until that timed out too.
 """
-_full_search_lock = threading.Lock()
+_shared_lock = threading.Lock()
 
 
 def find_holder(client: Address, server: Address, accepted_s: float, is_admitted: Callable[[int], bool]) -> Holder:
@@ -91,21 +95,22 @@ def find_holder(client: Address, server: Address, accepted_s: float, is_admitted
             this = psutil.Process()
             with _lock:
                 likely = dict.fromkeys([*reversed(_holders), this])
-            if _remember_holder(_search(likely, wanted, accepted_s, is_admitted), wanted, accepted_s):
+            with suppress(psutil.Error):  # a program that starts a server usually connects to it
+                likely[psutil.Process(os.getppid())] = None
+            search = _search(likely, wanted, accepted_s, is_admitted)
+            if search.has(wanted):
                 return Holder.ADMITTED
-            with _full_search_lock:
-                if any(_remember_holder(search, wanted, accepted_s) for search in _full_searches):
-                    return Holder.ADMITTED
-                if sum(search.begun_s > accepted_s for search in _full_searches) <= number:
-                    begun_s = unpatched.monotonic()
-                    newest_first = list(psutil.process_iter())[::-1]  # clients tend to be new processes
-                    search = _search(newest_first, wanted, begun_s, is_admitted)
-                    if _remember_holder(search, wanted, accepted_s):
-                        return Holder.ADMITTED
-                    _full_searches.append(search)
-                is_complete = _full_searches[-1].is_complete
-            # The connection itself is no evidence, because the client can remove it with a reset.
-            shows_sockets |= server[1] in _list_sockets(this, accepted_s).ports
+            own = search.listings.get(this) or _list_sockets(this, accepted_s)
+            shows_sockets |= server[1] in own.ports  # the client could remove the connection itself, with a reset
+
+            # A client whose connection is open is probably a new process, and must not wait behind those that have gone.
+            if own.connections.get((server, client)) == psutil.CONN_ESTABLISHED:
+                search = _search_all(wanted, is_admitted)
+            else:
+                search = _share_search(wanted, accepted_s, is_admitted, number)
+            if search.has(wanted):
+                return Holder.ADMITTED
+            is_complete = search.is_complete
         except psutil.Error, OSError:
             is_complete = False
 
@@ -114,6 +119,24 @@ def find_holder(client: Address, server: Address, accepted_s: float, is_admitted
         uid = uids.get(wanted)
         return Holder.ADMITTED if uid is not None and is_admitted(uid) else Holder.OTHER
     return Holder.OTHER if is_complete and shows_sockets else Holder.UNKNOWN
+
+
+def _share_search(wanted: Connection, accepted_s: float, is_admitted: Callable[[int], bool], number: int) -> _Search:
+    """Returns a search of all processes that began after `accepted_s`, and after `number` other such searches."""
+    with _shared_lock:
+        later = [search for search in _shared_searches if search.begun_s > accepted_s]
+        if number < len(later):
+            return later[number]
+        search = _search_all(wanted, is_admitted)
+        if not search.has(wanted):  # otherwise it has ended early
+            _shared_searches.append(search)
+        return search
+
+
+def _search_all(wanted: Connection, is_admitted: Callable[[int], bool]) -> _Search:
+    """Searches all processes, the newest first."""
+    begun_s = unpatched.monotonic()
+    return _search(list(psutil.process_iter())[::-1], wanted, begun_s, is_admitted)
 
 
 def _search(
@@ -129,29 +152,27 @@ def _search(
         except psutil.Error:  # it has exited, or belongs to a user whom this one may not ask about
             continue
         try:
-            listings[process] = _list_sockets(process, since_s)
+            listing = listings[process] = _list_sockets(process, since_s)
         except psutil.NoSuchProcess:
             continue
         except psutil.AccessDenied:
             if uid != 0:  # root's processes are always hidden, so root cannot be told from other users
                 is_complete = False
             continue
-        if wanted in listings[process].connections:
+        # The client may have timed out and connected again. The search for that connection then begins at its process.
+        if any(remote == wanted[1] for _, remote in listing.connections):
+            _remember_holder(process, listing)
+        if wanted in listing.connections:
             break
     return _Search(since_s, listings, is_complete)
 
 
-def _remember_holder(search: _Search, wanted: Connection, accepted_s: float) -> bool:
-    """Returns whether a search has seen the socket after `accepted_s`. If so, its process is searched first from now on."""
-    for process, listing in search.listings.items():
-        if listing.begun_s >= accepted_s and wanted in listing.connections:
-            with _lock:
-                _holders.pop(process, None)
-                _holders[process] = listing
-                if len(_holders) > MAX_HOLDERS:
-                    del _holders[next(iter(_holders))]
-            return True
-    return False
+def _remember_holder(process: psutil.Process, listing: _Listing) -> None:
+    with _lock:
+        _holders.pop(process, None)
+        _holders[process] = listing
+        if len(_holders) > MAX_HOLDERS:
+            del _holders[next(iter(_holders))]
 
 
 def _list_sockets(process: psutil.Process, since_s: float) -> _Listing:
@@ -161,7 +182,7 @@ def _list_sockets(process: psutil.Process, since_s: float) -> _Listing:
         if listing is None or listing.begun_s <= since_s:
             begun_s = unpatched.monotonic()
             bound = [found for found in process.net_connections("tcp") if found.laddr]
-            connections = frozenset((_normalize(one.laddr), _normalize(one.raddr)) for one in bound if one.raddr)
+            connections = {(_normalize(one.laddr), _normalize(one.raddr)): one.status for one in bound if one.raddr}
             listing = _Listing(begun_s, connections, frozenset(_normalize(one.laddr)[1] for one in bound))
             if process in _holders:
                 _holders[process] = listing

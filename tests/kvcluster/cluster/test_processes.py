@@ -514,3 +514,9 @@ async def test_down_keeps_no_log_that_the_next_cluster_would_take_for_a_file_of_
     assert os.listdir(directory.path) == ["m0.log"]
     async with directory.claim():
         assert directory.has_record()
+
+
+async def test_a_start_succeeds_although_every_query_takes_longer_than_its_first_timeout(tmp_path: Path, monkeypatch):
+    monkeypatch.setattr("kvcluster.cluster.processes.readiness.QUERY_TIMEOUT_S", 1e-5)
+    async with ProcessCluster(members=1, base_port=0, state_dir=tmp_path, ready_s=WAIT_S) as cluster:
+        assert await cluster.wait_leader()

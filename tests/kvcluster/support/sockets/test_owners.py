@@ -138,15 +138,28 @@ def test_clients_that_have_given_up_share_their_searches(no_sock_diag, monkeypat
     assert len(searches) == holders.SEARCHES
 
 
+def connect_from_a_process(listener):
+    code = "import socket, sys; s = socket.create_connection(('127.0.0.1', int(sys.argv[1]))); sys.stdin.read()"
+    return subprocess.Popen([sys.executable, "-c", code, str(listener.getsockname()[1])], stdin=subprocess.PIPE)
+
+
+def test_a_retry_is_found_by_the_search_for_the_attempt_that_timed_out(no_sock_diag, monkeypatch):
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        listener.settimeout(WAIT_S)
+        socket.create_connection(listener.getsockname()).close()
+        with listener.accept()[0] as attempt, connect_from_a_process(listener), listener.accept()[0] as retry:
+            assert is_other_user(attempt)
+            monkeypatch.setattr(psutil, "process_iter", list)
+            assert not is_other_user(retry)
+
+
 def test_a_search_says_nothing_about_a_later_client(no_sock_diag):
-    connect = "import socket, sys; s = socket.create_connection(('127.0.0.1', int(sys.argv[1]))); sys.stdin.read()"
     with socket.create_server(("127.0.0.1", 0)) as listener:
         listener.settimeout(WAIT_S)
         socket.create_connection(listener.getsockname()).close()
         with listener.accept()[0] as accepted:
             assert is_other_user(accepted)
-        command = [sys.executable, "-c", connect, str(listener.getsockname()[1])]
-        with subprocess.Popen(command, stdin=subprocess.PIPE), listener.accept()[0] as accepted:
+        with connect_from_a_process(listener), listener.accept()[0] as accepted:
             assert not is_other_user(accepted)
 
 

@@ -11,7 +11,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable
 
-from prometheus_client import CollectorRegistry, ProcessCollector
+from prometheus_client import CollectorRegistry
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.exposition import CONTENT_TYPE_LATEST, generate_latest
 
@@ -19,6 +19,7 @@ from kvcluster.peer.tcp import TcpPeerTransport
 from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION, RpcServices
 from kvcluster.server.connections import ClientPort
 from kvcluster.server.driver import Driver
+from kvcluster.support.process.process_metrics import ProcessMetrics
 from kvcluster.support.timing.histogram import DISK_BUCKETS_S, REQUEST_BUCKETS_S, Histogram
 from kvcluster.watch import WatcherState
 from kvcluster.wire import BIDI, UNARY, codes
@@ -56,7 +57,7 @@ class MemberMetrics:
         self._services = services
         self._registry = CollectorRegistry()
         self._registry.register(self)
-        self._process = ProcessCollector(registry=None)
+        self._process = ProcessMetrics()
 
     def expose(self) -> tuple[bytes, str]:
         """Returns the exposition and its content type. As in etcd, whole numbers have no ".0"."""

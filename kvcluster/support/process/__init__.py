@@ -9,6 +9,7 @@ interpreter        the command line of every Python process
 guard              the child's side of `child`, and an init process for executables that cannot exit with their parent
 foreground_guard   the guard of a user's command, such as a test suite
 inspection         the identity, state, CPU time, memory and sockets of processes
+process_metrics    the Prometheus metrics of this process
 systemd            tells systemd that a service is ready
 architecture       the CPU architecture of the host, by its name in Go
 fast_exit          a fast exit for processes with a large heap

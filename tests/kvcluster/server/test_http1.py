@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import subprocess
 import sys
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -13,6 +15,7 @@ from unittest import mock
 import aiohttp
 import grpc
 import pytest
+from prometheus_client import ProcessCollector
 from prometheus_client.parser import text_string_to_metric_families
 
 from kvcluster import pb
@@ -88,6 +91,53 @@ async def test_metrics_have_the_members_values(server: MemberServer, session: ai
     assert values["etcd_network_client_grpc_sent_bytes_total"] > 5 * 20
     assert values["etcd_mvcc_db_total_size_in_bytes"] > 0
     assert values["process_resident_memory_bytes"] > 0
+
+
+async def read_process_metrics(server: MemberServer, session: aiohttp.ClientSession) -> dict[str, float]:
+    async with session.get(f"{server.client_url}/metrics") as response:
+        families = text_string_to_metric_families(await response.text())
+    samples = [sample for family in families for sample in family.samples]
+    return {sample.name: sample.value for sample in samples if sample.name.startswith("process_")}
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+async def test_process_metrics_are_those_of_prometheus_client(server: MemberServer, session: aiohttp.ClientSession):
+    await read_process_metrics(server, session)  # the first request loads code
+    values = await read_process_metrics(server, session)
+    expected = {
+        sample.name: sample.value for family in ProcessCollector(registry=None).collect() for sample in family.samples
+    }
+    assert values.keys() == expected.keys()
+    for name in ("process_virtual_memory_bytes", "process_resident_memory_bytes"):
+        assert values[name] == pytest.approx(expected[name], rel=0.2)
+    for name in ("process_start_time_seconds", "process_cpu_seconds_total"):
+        assert values[name] == pytest.approx(expected[name], abs=1)
+    assert values["process_max_fds"] == expected["process_max_fds"]
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="reads /proc")
+@pytest.mark.parametrize("has_size", [True, False])
+async def test_open_files_are_listed_only_if_linux_does_not_count_them(
+    server: MemberServer, session: aiohttp.ClientSession, has_size: bool
+):
+    """Before Linux 6.2, the size of the directory is 0."""
+    descriptors, stat = "/proc/self/fd", os.stat
+    if has_size and not stat(descriptors).st_size:
+        pytest.skip("needs Linux 6.2")
+
+    def stat_without_size(path: Any, **options: Any) -> Any:
+        return mock.Mock(st_size=0) if path == descriptors else stat(path, **options)
+
+    await read_process_metrics(server, session)  # the first request loads code
+    with ExitStack() as stack:
+        for _ in range(50):
+            stack.callback(os.close, os.open(os.devnull, os.O_RDONLY))
+        expected = len(os.listdir(descriptors))
+        listdir = stack.enter_context(mock.patch("os.listdir", wraps=os.listdir))
+        stack.enter_context(mock.patch("os.stat", stat if has_size else stat_without_size))
+        values = await read_process_metrics(server, session)
+    assert values["process_open_fds"] == pytest.approx(expected, abs=5)
+    assert (mock.call(descriptors) in listdir.call_args_list) != has_size
 
 
 async def test_metrics_include_those_that_dashboards_plot(

@@ -32,10 +32,11 @@ ENTRY_OVERHEAD_BYTES: Final = 128
 It is an estimate. Without it, a log of tiny entries could take many times its limit.
 """
 
-SINGLE_MEMBER_CATCH_UP_BYTES: Final = 4 << 20
-"""Catch-up limit of a single-member cluster. Members that join later need a snapshot in any case.
+SINGLE_MEMBER_CATCH_UP_BYTES: Final = 64 << 10
+"""Catch-up limit of a single-member cluster. It has no follower, and a member that joins later is sent a snapshot.
 
-So this is an eighth of the usual limit, to save memory.
+The limit is one group of entries (SPAN_BYTES). Kept entries cost more than their size: they lie between the store's records,
+so Python cannot return the memory around them after a compaction.
 """
 
 SPAN_BYTES: Final = 64 * 1024

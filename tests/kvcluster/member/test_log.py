@@ -74,6 +74,17 @@ def test_a_log_in_memory_has_a_size_limit() -> None:
     assert size_bytes <= 300_000 + log_compactor.SPAN_BYTES
 
 
+def test_a_single_member_keeps_few_entries() -> None:
+    network = Network(1)
+    network.pump()
+    for _ in range(100):
+        for _ in range(10):
+            put(network[1], b"k", b"v" * 1000)
+        network.pump()
+    storage = network.hosts[1].storage
+    assert storage.last_index() - storage.first_index() < 100
+
+
 def test_a_snapshot_is_created_for_a_follower_and_then_dropped() -> None:
     network = Network(3, **SMALL)
     leader, follower = _cut_off(network, 300)

@@ -7,6 +7,7 @@ most commands within two seconds, but `serve` first waits for its open calls aft
 
 `serve` bypasses click, because the imports of the other commands (click, rich, cluster) would double a member's
 start-up time. `up` imports the server once, and forks its members (support/process/spares.py).
+Both begin with member_libraries.py, which leaves out the unused modules of two libraries.
 
 Upstream: server/etcdmain and etcdutl.
 """
@@ -20,7 +21,7 @@ from kvcluster.support.process.fast_exit import fast_exit
 
 SPARES = 6
 """`up` forks before it reads its flags, so it prepares for the largest cluster: five members and the proxy."""
-MEMBER_MODULES = ("kvcluster.cli.serving", "kvcluster.server.data_dir", "uvloop")
+MEMBER_MODULES = ("kvcluster.cli.member_libraries", "kvcluster.cli.serving", "kvcluster.server.data_dir", "uvloop")
 
 
 def main() -> None:
@@ -40,6 +41,7 @@ def run(arguments: list[str]) -> None:
     """Runs a command in this process. Always raises SystemExit."""
     if arguments[:1] == ["serve"]:
         gc.disable()  # imported modules stay in memory; scanning them repeatedly would take a tenth of the start-up time
+        import kvcluster.cli.member_libraries  # noqa: F401, PLC0415 - it must precede the server
         from kvcluster.cli.serving import main_serve  # noqa: PLC0415 - only `serve` needs the server
         from kvcluster.cli.signals import Lifetime, handling_signals  # noqa: PLC0415 - `up` must fork first
 

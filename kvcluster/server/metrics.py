@@ -19,7 +19,7 @@ from kvcluster.peer.tcp import TcpPeerTransport
 from kvcluster.rpc import CLUSTER_VERSION, SERVER_VERSION, RpcServices
 from kvcluster.server.connections import ClientPort
 from kvcluster.server.driver import Driver
-from kvcluster.support.process.process_metrics import ProcessMetrics
+from kvcluster.support.process.process_metrics import PROCESS_METRICS
 from kvcluster.support.timing.histogram import DISK_BUCKETS_S, REQUEST_BUCKETS_S, Histogram
 from kvcluster.watch import WatcherState
 from kvcluster.wire import BIDI, UNARY, codes
@@ -57,7 +57,6 @@ class MemberMetrics:
         self._services = services
         self._registry = CollectorRegistry()
         self._registry.register(self)
-        self._process = ProcessMetrics()
 
     def expose(self) -> tuple[bytes, str]:
         """Returns the exposition and its content type. As in etcd, whole numbers have no ".0"."""
@@ -69,7 +68,7 @@ class MemberMetrics:
         yield from self._collect_calls()
         yield self._collect_request_durations()
         yield from self._collect_peers()
-        for family in self._process.collect():
+        for family in PROCESS_METRICS.collect():
             yield family
             if family.name in _PROCESS_ALIASES:
                 yield GaugeMetricFamily(_PROCESS_ALIASES[family.name], family.documentation, family.samples[0].value)

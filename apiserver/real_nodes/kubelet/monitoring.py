@@ -17,7 +17,7 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from aiohttp import web
-from prometheus_client import PROCESS_COLLECTOR, CollectorRegistry, generate_latest
+from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.registry import Collector
 
@@ -27,6 +27,7 @@ from apiserver.nodes.runtime import ResourceUsage, Runtime
 from apiserver.objects import api
 from apiserver.real_nodes.kubelet.host_facts import read_host_usage, total_memory_bytes
 from apiserver.real_nodes.kubelet.pod_worker import PodWorker
+from kvcluster.support.process.process_metrics import PROCESS_METRICS
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 EndpointHandler = Callable[[], Awaitable[web.Response]]
@@ -99,7 +100,7 @@ class Monitoring:
                 {(state,): count for state, count in states.items()},
             ),
             _gauge("kubernetes_build_info", "The version.", ("git_version",), {(kubelet_version(),): 1}),
-            *PROCESS_COLLECTOR.collect(),
+            *PROCESS_METRICS.collect(),
         )
 
     async def _describe_containers(self) -> web.Response:

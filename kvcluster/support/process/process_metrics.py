@@ -56,3 +56,6 @@ def _read_boot_time() -> int | None:
             if line.startswith(b"btime "):
                 return int(line.split()[1])
     return None
+
+
+PROCESS_METRICS = ProcessMetrics()

@@ -10,7 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from prometheus_client import PROCESS_COLLECTOR, CollectorRegistry, generate_latest
+from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 from prometheus_client.registry import Collector
 
@@ -18,6 +18,7 @@ from apiserver.server.http.filters.in_flight import InFlightLimiter
 from apiserver.server.http.filters.request_counts import BUCKETS_S, Labels, RequestCounts
 from apiserver.server.http.handlers.health import HealthChecks
 from apiserver.server.registry import Registry
+from kvcluster.support.process.process_metrics import PROCESS_METRICS
 
 CONTENT_TYPE = "text/plain; version=0.0.4; charset=utf-8"
 
@@ -133,6 +134,6 @@ class HealthCollector(Collector):
 def render_metrics(*collectors: Collector) -> bytes:
     """Returns the metrics of the collectors, and those of the process (CPU, memory, files)."""
     own = CollectorRegistry()
-    for collector in (*collectors, PROCESS_COLLECTOR):
+    for collector in (*collectors, PROCESS_METRICS):
         own.register(collector)
     return generate_latest(own)

@@ -66,12 +66,15 @@ class WatchStream:
 
     async def __anext__(self) -> WatchEvent:
         # A cancellation would end the generators of the transport. So a task reads, and keeps its event for the next call.
+        # The task is eager, so an event that has already arrived needs no turn of the event loop.
         while self._reading is None or not self._reading.done():
             if self._reading is None:
-                context = copy_context_without_call()
-                self._reading = self._tasks.start(_read_next(self._events), "read of a watch", context=context)
-            with waiting_for_clock():
-                await asyncio.wait([self._reading])
+                self._reading = self._tasks.start(
+                    _read_next(self._events), "read of a watch", context=copy_context_without_call(), is_eager=True
+                )
+            else:
+                with waiting_for_clock():
+                    await asyncio.wait([self._reading])
         reading, self._reading = self._reading, None
         event = None if reading.cancelled() else reading.result()
         if event is None:

@@ -82,9 +82,24 @@ class Tasks:
     def __len__(self) -> int:
         return len(self._running)
 
-    def start[T](self, work: Coroutine[Any, Any, T], name: str, *, context: Context | None = None) -> asyncio.Task[T]:
-        """Runs `work` in a task. `context` has its context variables; the default is a copy of those of the caller."""
-        task = asyncio.create_task(work, name=name, context=context)
+    def start[T](
+        self, work: Coroutine[Any, Any, T], name: str, *, context: Context | None = None, is_eager: bool = False
+    ) -> asyncio.Task[T]:
+        """Runs `work` in a task.
+
+        Args:
+            work: The coroutine to run.
+            name: The name of the task.
+            context: Its context variables. The default is a copy of those of the caller.
+            is_eager: Run `work` until its first wait before this method returns, which saves a turn of the event loop.
+                Until then, this owner does not know the task, so `cancel` would miss it.
+        """
+        if is_eager:
+            task = asyncio.create_task(work, name=name, context=context, eager_start=True)
+            if task.done() and not task.cancelled() and task.exception() is None:
+                return task
+        else:  # `eager_start=False` would override the task factory of a user's loop
+            task = asyncio.create_task(work, name=name, context=context)
         self._running[task] = None
         task.add_done_callback(self._on_done)
         return task

@@ -31,6 +31,17 @@ async def test_timeouts_lose_no_event(transport):
                 assert event.object["metadata"]["name"] == name
 
 
+async def test_events_that_have_arrived_need_no_turn_of_the_event_loop(client):
+    for name in "abc":
+        await client.create("configmaps", builders.config_map(name), "default")
+    async with await client.watch("configmaps", "default") as stream:
+        await anext(stream)
+        turns: list[None] = []
+        asyncio.get_running_loop().call_soon(turns.append, None)
+        names = [(await anext(stream)).object["metadata"]["name"] for _ in "bc"]
+        assert (names, turns) == (["b", "c"], [])
+
+
 async def test_close_ends_a_waiting_reader(client, settle):
     stream = await client.watch("secrets")
     reader = asyncio.ensure_future(anext(stream, "ended"))

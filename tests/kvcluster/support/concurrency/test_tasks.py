@@ -41,6 +41,17 @@ async def test_an_error_is_logged_once_and_reaches_each_owner(caplog):
     assert "Traceback" in caplog.text and len(errors) == 2 and not tasks
 
 
+async def test_an_eager_task_begins_at_once_and_has_an_owner():
+    errors: list[Exception] = []
+    tasks = Tasks(errors.append, expected=(KeyError,))
+    assert tasks.start(AsyncMock(return_value=7)(), "returns", is_eager=True).result() == 7
+    assert not tasks
+    tasks.start(fail(), "fails at once", is_eager=True)
+    tasks.start(fail_when_cancelled(), "waits", is_eager=True)
+    await tasks.stop()
+    assert [error.args[0] for error in errors] == ["planted", "planted in the cleanup"]
+
+
 async def test_an_expected_error_reaches_only_the_owner(caplog):
     errors: list[Exception] = []
     tasks = Tasks(errors.append, expected=(KeyError,))

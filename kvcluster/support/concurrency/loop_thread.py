@@ -66,6 +66,29 @@ class CallHooks(Protocol):
     def after_call(self) -> None: ...
 
 
+class _BlockedCaller:
+    """A thread that waits in `LoopThread.run`. A Future would do the same, but add an eighth to the cost of a small request.
+
+    Attributes:
+        task: The call, once the loop has started it.
+        gate: A lock that is released when the call has ended, or the loop's thread has died.
+    """
+
+    __slots__ = ("task", "gate")
+
+    def __init__(self) -> None:
+        self.task: asyncio.Task[Any] | None = None
+        self.gate = threading.Lock()
+        self.gate.acquire()
+
+    def follow(self, task: asyncio.Task[Any]) -> None:
+        self.task = task
+        task.add_done_callback(self._wake)
+
+    def _wake(self, task: asyncio.Task[Any]) -> None:
+        self.gate.release()
+
+
 class LoopThread:
     """A daemon thread that runs an event loop. The first call starts it.
 
@@ -78,6 +101,8 @@ class LoopThread:
         on_blocked: Called in the stopping thread if the loop is blocked at that deadline or has died, to release what it can.
         hooks: What the loop does before and after each call.
         build_stopped_error: Builds the error of a call during or after the stop, from a message.
+        is_eager: Whether a call begins as soon as it reaches the loop. That saves a turn of the loop, but the call may
+            overtake input that the loop's sockets have received before it.
 
     Attributes:
         unstarted_calls: The calls whose results are still to be entered or awaited, of all objects that use this thread.
@@ -92,6 +117,7 @@ class LoopThread:
         on_blocked: Callable[[], object] = lambda: None,
         hooks: CallHooks | None = None,
         build_stopped_error: Callable[[str], Exception] = RuntimeError,
+        is_eager: bool = False,
     ) -> None:
         self.name = name
         self.stop_timeout_s = stop_timeout_s
@@ -101,6 +127,7 @@ class LoopThread:
         self._loop_factory = loop_factory
         self._on_blocked = on_blocked
         self._hooks = hooks
+        self._is_eager = is_eager
         self._creator_id = threading.get_ident()
         self._build_stopped_error = build_stopped_error
         self._executor = DaemonExecutor(name)
@@ -108,6 +135,7 @@ class LoopThread:
         self._pid = 0
         self._calls: dict[asyncio.Task[Any], Exception | None] = {}  # those in progress, with the error of `interrupt`
         self._outcomes: set[Future[Any]] = set()  # what other threads wait for
+        self._blocked_callers: set[_BlockedCaller] = set()
         self._fatal_error: BaseException | None = None  # why the thread died
         self._probed_s: float | None = None  # when a probe was sent that the loop has not answered
 
@@ -140,7 +168,7 @@ class LoopThread:
             raise RuntimeError(f"{self.name} was started before this process was forked; start another one here")
         elif self._fatal_error is not None:
             raise self._build_death_error()
-        elif not self.is_running:
+        elif self._stopped is not None:
             raise self._build_stopped_error(f"{self.name} was stopped; start another one")
         return self.loop
 
@@ -169,6 +197,9 @@ class LoopThread:
         for outcome in self._outcomes.copy():
             with suppress(concurrent.futures.InvalidStateError):  # its caller has just cancelled it
                 outcome.set_exception(self._build_death_error())
+        for caller in self._blocked_callers.copy():
+            with suppress(RuntimeError):  # its call has just ended
+                caller.gate.release()
         if not self._stopped.done():
             self._stopped.set_result(self._build_death_error())
 
@@ -193,7 +224,25 @@ class LoopThread:
         """Calls a function or coroutine function in the loop."""
         loop = self.start()
         outcome = self.create_future()
-        is_creator_blocked = threading.get_ident() == self._creator_id and not _runs_event_loop()
+
+        def follow(task: asyncio.Task[Any]) -> None:
+            task.add_done_callback(functools.partial(copy_outcome, outcome))
+            outcome.add_done_callback(lambda _: None if task.done() else loop.call_soon_threadsafe(task.cancel))
+
+        self._send_call(loop, function, arguments, options, follow)
+        return outcome
+
+    def _send_call(
+        self,
+        loop: asyncio.AbstractEventLoop,
+        function: Callable[..., Any],
+        arguments: tuple[Any, ...],
+        options: Mapping[str, Any],
+        follow: Callable[[asyncio.Task[Any]], None],
+    ) -> None:
+        """Lets the loop run a call in a new task, and pass that task to `follow`."""
+        # If the calling thread runs an event loop, its other tasks may serve anything.
+        is_creator_blocked = threading.get_ident() == self._creator_id and asyncio._get_running_loop() is None
 
         async def call() -> Any:
             task = asyncio.current_task()
@@ -214,16 +263,13 @@ class LoopThread:
                     self._hooks.after_call()
 
         def begin() -> None:
-            task = loop.create_task(call())
-            task.add_done_callback(functools.partial(copy_outcome, outcome))
-            outcome.add_done_callback(lambda _: None if task.done() else loop.call_soon_threadsafe(task.cancel))
+            follow(loop.create_task(call(), eager_start=self._is_eager))
 
         with self._lock:
             self.start()  # raises if another thread has begun the stop meanwhile
             # asyncio.run_coroutine_threadsafe is not used: Ctrl-C just before that call would leave a coroutine that is
             # never awaited.
             loop.call_soon_threadsafe(begin)
-        return outcome
 
     def interrupt(self, error: Exception) -> bool:
         """Cancels the calls in progress, which then raise `error`. Returns whether there are any. Call it in the loop."""
@@ -238,14 +284,35 @@ class LoopThread:
         Propagates its exceptions. Raises RuntimeError in the loop's own thread, which would wait for itself.
         """
         self._check_other_thread()
-        future = self.submit(function, *arguments, **options)
+        loop = self.start()
+        caller = _BlockedCaller()
+        self._blocked_callers.add(caller)
         try:
-            while not _is_done_within(future, PROBE_S):
-                self._check_not_blocked()
-            return future.result()
-        except BaseException:
-            future.cancel()
-            raise
+            self._send_call(loop, function, arguments, options, caller.follow)
+            try:
+                while not caller.gate.acquire(timeout=PROBE_S):
+                    self._check_not_blocked()
+            except BaseException:
+                with suppress(RuntimeError):  # the loop has just closed
+                    loop.call_soon_threadsafe(self._cancel_call, caller)
+                raise
+        finally:
+            self._blocked_callers.discard(caller)
+
+        task = caller.task
+        if task is None or not task.done():
+            raise self._build_death_error()
+        if task.cancelled():
+            raise concurrent.futures.CancelledError  # that of asyncio would pass for a cancellation of the caller
+        return task.result()
+
+    def _cancel_call(self, caller: _BlockedCaller) -> None:
+        task = caller.task
+        assert task is not None
+        if task in self._calls:
+            task.cancel()
+        else:  # after its first step, so that a call that cleans up has at least begun
+            task.get_loop().call_soon(task.cancel)
 
     async def run_from_loop(self, function: Callable[..., Any], /, *arguments: Any, **options: Any) -> Any:
         """Calls a function in the loop and awaits its result, without blocking the caller's event loop."""
@@ -389,23 +456,6 @@ class LoopThread:
             self._on_blocked()
         if (error := stopped.result()) is not None:
             raise error
-
-
-def _runs_event_loop() -> bool:
-    """Returns whether the calling thread runs an event loop, whose other tasks may serve anything."""
-    try:
-        asyncio.get_running_loop()
-    except RuntimeError:
-        return False
-    return True
-
-
-def _is_done_within(future: Future[Any], timeout_s: float) -> bool:
-    try:
-        future.exception(timeout_s)  # unlike `result`, it does not raise a TimeoutError of the call itself
-    except TimeoutError:
-        return False
-    return True
 
 
 def copy_outcome(outcome: Future[Any], source: asyncio.Future[Any]) -> None:

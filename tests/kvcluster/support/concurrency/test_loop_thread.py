@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import concurrent.futures
 import gc
 from collections.abc import Callable
 from typing import Any
@@ -49,3 +50,39 @@ def test_the_thread_stops_although_a_callback_exits_at_that_moment():
     thread.start()
     thread.stop()
     assert not thread.is_running
+
+
+class DyingLoop(asyncio.SelectorEventLoop):
+    """It fails as soon as it is stopped."""
+
+    def run_forever(self) -> None:
+        super().run_forever()
+        raise OSError("planted")
+
+
+@pytest.mark.parametrize("is_eager", [False, True])
+def test_a_blocking_call_raises_if_the_thread_dies_meanwhile(is_eager: bool):
+    thread = LoopThread("the loop", DyingLoop, is_eager=is_eager)
+
+    async def stop_loop() -> None:
+        asyncio.get_running_loop().stop()
+        asyncio.current_task()._log_destroy_pending = False  # the dead loop never ends this task
+        await asyncio.sleep(0)
+
+    for call in (lambda: thread.run(stop_loop), thread.stop):
+        with pytest.raises(RuntimeError, match=r"the thread of the loop died: .*planted"):
+            call()
+
+
+@pytest.mark.parametrize("is_eager", [False, True])
+@pytest.mark.parametrize(
+    ("error", "raised"), [(TimeoutError, TimeoutError), (asyncio.CancelledError, concurrent.futures.CancelledError)]
+)
+def test_a_blocking_call_raises_its_error(is_eager: bool, error: type[BaseException], raised: type[Exception]):
+    async def fail() -> None:
+        raise error
+
+    thread = LoopThread("the loop", is_eager=is_eager)
+    with pytest.raises(raised):
+        thread.run(fail)
+    thread.stop()

@@ -10,7 +10,7 @@ Upstream: client/v3/kv.go, lease.go, cluster.go, maintenance.go and auth.go.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Awaitable, Sequence
 from contextlib import AbstractAsyncContextManager
 from typing import Protocol, Self, Unpack, cast
 
@@ -63,14 +63,14 @@ class UnaryCalls(Client):
         self._lease_owner = LeaseOwner()
         """The subclass closes it first, while calls still work."""
 
-    async def _call(self, path: str, payload: bytes, *, is_read: bool) -> bytes:
+    def _call(self, path: str, payload: bytes, *, is_read: bool) -> Awaitable[bytes]:
         """Sends one request and returns the response, or raises the server's error. Reads are safe to retry."""
         raise NotImplementedError
 
-    async def _send(self, method: str, request: ProtoMessage | None = None, *, is_read: bool = False) -> bytes:
+    def _send(self, method: str, request: ProtoMessage | None = None, *, is_read: bool = False) -> Awaitable[bytes]:
         """Calls `method`, given as SERVICE/METHOD. A request of None is an empty message."""
         payload = b"" if request is None else request.SerializeToString()
-        return await self._call(f"/etcdserverpb.{method}", payload, is_read=is_read)
+        return self._call(f"/etcdserverpb.{method}", payload, is_read=is_read)
 
     async def _read[Response: ProtoMessage](
         self, method: str, response_class: type[Response], request: ProtoMessage | None = None
@@ -82,8 +82,8 @@ class UnaryCalls(Client):
 
     @checked
     async def get(self, key: bytes, *, revision: int = 0, serializable: bool = False) -> GetResult:
-        result = await self.range(key, revision=revision, serializable=serializable)
-        return GetResult(result.kvs[0] if result.kvs else None, result.revision)
+        request = codec.build_range(key, b"", {"revision": revision, "serializable": serializable})
+        return codec.decode_get(await self._read("KV/Range", pb.RangeResponse, request))
 
     async def range(
         self,

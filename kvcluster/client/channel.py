@@ -3,9 +3,10 @@
     open_channel --TCP--> --preface, SETTINGS--> USABLE --GOAWAY, drain()--> DRAINING (calls can finish) --> CLOSED
                                                    '--- lost, broken, silent, close() -------------------->'
 
-All output of one event loop iteration is written to the socket at once. Keepalive: if calls are in flight and the
-server has been silent for two intervals of KEEPALIVE_S, it is pinged. If it stays silent for `ping_timeout_s`, by
-default a third interval, the connection is closed. (etcd rejects more than one ping per 5 s, and pings without calls.)
+All output of one event loop iteration is written to the socket at once. Only a request on an idle connection is written
+immediately. Keepalive: if calls are in flight and the server has been silent for two intervals of KEEPALIVE_S, it is pinged.
+If it stays silent for `ping_timeout_s`, by default a third interval, the connection is closed. (etcd rejects more than one
+ping per 5 s, and pings without calls.)
 
 Upstream: grpc-go's internal/transport/http2_client.go.
 """
@@ -167,7 +168,14 @@ class Channel(asyncio.Protocol):
             metadata = {name: value for name, value in metadata.items() if name != "token"}
         if require_leader:
             metadata = {**REQUIRE_LEADER, **metadata}
-        stream = self.connection.call_unary(path, payload, partial(self._settle, future), metadata or None)
+        # Like Nagle's algorithm: a request on an idle connection does not wait for others, which saves a turn of the loop.
+        is_alone = not (self._flush_is_scheduled or self.connection.call_count)
+        self._flush_is_scheduled |= is_alone
+        try:
+            stream = self.connection.call_unary(path, payload, partial(self._settle, future), metadata or None)
+        finally:
+            if is_alone:
+                self._flush()
         try:
             return await future
         except asyncio.CancelledError:
@@ -315,7 +323,7 @@ class Channel(asyncio.Protocol):
     def _flush(self) -> None:
         self._flush_is_scheduled = False
         output = self.connection.take_output()
-        if output and self._transport is not None:
+        if output and self._transport is not None and not self._transport.is_closing():  # uvloop would raise
             self._transport.write(b"".join(output))
 
     def _keepalive(self) -> None:

@@ -19,6 +19,7 @@ from kvcluster.client.interface import (
     DeleteOp,
     DeleteResult,
     Event,
+    GetResult,
     KeyValue,
     LeaseInfo,
     MemberInfo,
@@ -143,6 +144,11 @@ def decode_key_value(kv: pb.KeyValue) -> KeyValue:
 
 def _decode_key_values(kvs: Iterable[pb.KeyValue]) -> list[KeyValue]:
     return list(map(_new_tuple, repeat(KeyValue), map(_read_key_value, kvs)))  # it runs no Python code for a key
+
+
+def decode_get(response: pb.RangeResponse) -> GetResult:
+    kvs = response.kvs
+    return GetResult(decode_key_value(kvs[0]) if kvs else None, response.header.revision)
 
 
 def decode_range(response: pb.RangeResponse, revision: int) -> RangeResult:

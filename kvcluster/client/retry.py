@@ -105,9 +105,10 @@ async def call_with_retry[T](
     """
     last_error: Exception | None = None
     is_writing = False
-    backoff = Backoff(len(pool))
+    endpoints = len(pool)
+    backoff: Backoff | None = None
     write_timeout_s = pool.write_timeout_s
-    share_s = timeout_s / min(len(pool), 3) if len(pool) > 1 and not is_hedged else None
+    share_s = timeout_s / min(endpoints, 3) if endpoints > 1 and not is_hedged else None
     try:
         async with asyncio.timeout(timeout_s) as call_timeout:
             deadline_s = call_timeout.when()
@@ -144,6 +145,7 @@ async def call_with_retry[T](
                     last_error = error
                 if is_writing and write_timeout_s is not None:  # the write was rejected, so none is in flight
                     call_timeout.reschedule(deadline_s)
+                backoff = backoff or Backoff(endpoints)
                 await backoff.wait()
     except TimeoutError as timeout:
         if last_error is not None and not isinstance(last_error, TimeoutError):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from types import SimpleNamespace
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -154,3 +155,16 @@ async def test_snapshot_is_received_only_as_fast_as_it_is_read():
     await anext(pieces)
     assert received_bytes < 5 * 1024 * 1024
     assert len([piece async for piece in pieces]) == 499
+
+
+async def test_only_the_first_request_on_an_idle_connection_is_written_immediately():
+    transport = mock.Mock(is_closing=lambda: False)
+    channel = Channel(Endpoint("store", 2379))
+    channel.connection_made(transport)
+    transport.write.reset_mock()
+    calls = [asyncio.create_task(channel.call("/s/Echo", b"%d" % number), eager_start=True) for number in range(5)]
+    assert transport.write.call_count == 1
+    await asyncio.sleep(0)
+    assert transport.write.call_count == 2
+    channel.connection_lost(None)
+    await asyncio.gather(channel.handshake_done, *calls, return_exceptions=True)

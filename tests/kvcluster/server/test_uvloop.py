@@ -6,10 +6,13 @@ import asyncio
 from collections.abc import Coroutine
 from typing import Any
 
+import pytest
 import uvloop
 
+from kvcluster import AsyncCluster
 from kvcluster.client.channel import open_channel
-from kvcluster.client.endpoints import Endpoint
+from kvcluster.client.endpoints import Endpoint, parse_endpoints
+from kvcluster.errors import ConnectionLostError
 from kvcluster.server import MemberServer
 
 from .conftest import Stubs, build_config, dial, grpc_channel
@@ -70,3 +73,17 @@ async def _call_until_the_connection_is_lost() -> list[dict[str, Any]]:
 
 def test_calls_while_the_connection_is_lost_report_no_errors_to_the_loop():
     assert run(_call_until_the_connection_is_lost()) == []
+
+
+def test_a_call_directly_after_the_close_of_its_channel_raises_connection_lost():
+    """An idle connection writes a request immediately, and uvloop raises RuntimeError for a write to a closed transport."""
+
+    async def call_after_close() -> None:
+        async with AsyncCluster(members=1) as cluster:
+            channel = await open_channel(*parse_endpoints(await cluster.listen()))
+            await channel.call("/etcdserverpb.Maintenance/Status", b"")
+            channel.close()
+            with pytest.raises(ConnectionLostError):
+                await channel.call("/etcdserverpb.Maintenance/Status", b"")
+
+    run(call_after_close())

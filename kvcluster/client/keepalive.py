@@ -24,7 +24,7 @@ from __future__ import annotations
 import asyncio
 from contextlib import suppress
 from types import TracebackType
-from typing import Protocol, TypeIs, runtime_checkable
+from typing import Protocol, TypeIs
 
 from kvcluster.client.errors import ClientClosedError
 from kvcluster.client.interface import Client, LeaseInfo
@@ -65,7 +65,6 @@ def build_gone_error(lease: int) -> LeaseLost:
     return LeaseLost(f"lease {lease:x} is gone: it expired or was revoked")
 
 
-@runtime_checkable
 class _KnowsStop(Protocol):
     async def wait_stopped(self) -> None: ...
 
@@ -80,7 +79,7 @@ async def wait_stopped(client: object) -> None:
 
 def knows_stop(client: object) -> TypeIs[_KnowsStop]:
     """Returns whether `wait_stopped` can ever return for this client. Otherwise a task that waits for it is wasted."""
-    return issubclass(type(client), _KnowsStop)  # unlike that of `isinstance`, a negative answer is cached
+    return hasattr(type(client), "wait_stopped")
 
 
 def keep_alive(

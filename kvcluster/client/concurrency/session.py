@@ -167,7 +167,9 @@ class Session:
         for block in list(self._keep_alive._blocks):
             block.interrupt(LeaseLost(f"lease {self.lease:x} is no longer renewed: its session has ended"))
         open_lease, self._open_lease = self._open_lease, None
-        ending = self._ending = Tasks(self._on_cleanup_failed).start(self._end_lease(open_lease), "end of a session")
+        ending = self._ending = Tasks(self._on_cleanup_failed).start(
+            self._end_lease(open_lease), "end of a session", is_eager=True
+        )
         await body.end(exc, partial(finish, ending))
 
     async def _end_lease(self, open_lease: OpenLease | None) -> LeaseLost | None:

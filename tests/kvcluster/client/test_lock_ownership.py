@@ -88,6 +88,21 @@ async def test_a_revocation_ends_with_the_ttl_and_logs_its_lease(store: Any, cap
     assert asyncio.all_tasks() == tasks_before
 
 
+@pytest.mark.parametrize(("outage", "times_s"), [(hang, [0, 2, 4]), (be_unreachable, [0, 1, 2, 3, 4])])
+@with_virtual_store
+async def test_a_revocation_is_retried_after_a_backoff_or_a_silence(store: Any, outage: Any, times_s: list[int]):
+    attempts_s: list[int] = []
+
+    async def revoke(lease: int) -> None:
+        attempts_s.append(round(now_s() - ended_s))
+        await outage(lease)
+
+    async with store.lock(NAME, ttl_s=5):
+        store.revoke, ended_s = revoke, now_s()
+    await asyncio.sleep(10)
+    assert attempts_s in (times_s, [*times_s, 5])  # the last backoff ends together with the TTL
+
+
 def test_close_waits_only_briefly_for_a_revocation_that_is_overdue(caplog: Any):
     @with_two_clients
     async def _(client: Any, other: Any) -> None:

@@ -11,21 +11,29 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from kvcluster.bench.model import Model, Span
+from kvcluster.bench.model import Model
 from kvcluster.bench.plan import Plan
 
 
 class _Format(NamedTuple):
-    """All names of a span begin with `start`, and end with a number of `digits` digits."""
+    """All names of a span begin with `start`, and end with a number of `digits` digits.
 
-    span: Span
+    If the span has several `prefixes`, the number of the prefix lies in between, with `prefix_digits` digits.
+    """
+
+    keys: range
     start: bytes
+    prefixes: int
+    prefix_digits: int
     digits: int
 
     def build_prefix(self, key: int) -> bytes:
-        if self.span.prefixes == 1:
+        if self.prefixes == 1:
             return self.start
-        return self.start + b"%0*d/" % (len(str(self.span.prefixes - 1)), (key - self.span.first) % self.span.prefixes)
+        return b"%s%0*d/" % (self.start, self.prefix_digits, (key - self.keys.start) % self.prefixes)
+
+    def build_name(self, key: int) -> bytes:
+        return b"%s%0*d" % (self.build_prefix(key), self.digits, key)
 
 
 class KeyNames:
@@ -34,16 +42,16 @@ class KeyNames:
     def __init__(self, plan: Plan, model: Model) -> None:
         self._prefix = plan.prefix.encode()
         self._model = model
+        self._max_digits = len(str(model.key_count))
         self._formats: dict[str, _Format] = {}
         for span in model.disjoint_spans:
             start = b"%s%s/" % (self._prefix, span.part.encode()) if span.part else self._prefix
-            layout = _Format(span, start, digits=0)
+            layout = _Format(span.keys, start, span.prefixes, len(str(span.prefixes - 1)), digits=0)
             digits = max(plan.key_size - len(layout.build_prefix(span.first)), len(str(model.key_count - 1)))
             self._formats[span.part] = layout._replace(digits=digits)
 
     def build_name(self, key: int) -> bytes:
-        layout = self._formats[self._model.find_span(key).part]
-        return b"%s%0*d" % (layout.build_prefix(key), layout.digits, key)
+        return self._formats[self._model.find_span(key).part].build_name(key)
 
     def find_number(self, name: bytes) -> int | None:
         """Returns the number of a key, or None if the test has no key with this name."""
@@ -52,9 +60,9 @@ class KeyNames:
         if layout is None:
             return None
         # The zeros may be far more digits than `int` accepts.
-        digits = name[-min(layout.digits, len(str(self._model.key_count))) :]
-        if digits.isdigit() and int(digits) in layout.span.keys and self.build_name(int(digits)) == name:
-            return int(digits)
+        digits = name[-min(layout.digits, self._max_digits) :]
+        if digits.isdigit() and (key := int(digits)) in layout.keys and layout.build_name(key) == name:
+            return key
         return None
 
     def find_prefix(self, part: str, key: int) -> bytes:

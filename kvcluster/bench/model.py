@@ -16,7 +16,6 @@ from bisect import bisect_right
 from dataclasses import dataclass, field, fields, replace
 from functools import cached_property
 from itertools import combinations, pairwise
-from operator import attrgetter
 from typing import Any, Literal, NamedTuple
 
 from kvcluster.errors import ConfigError
@@ -443,8 +442,11 @@ class Model:
 
     def find_span(self, key: int) -> Span:
         """Returns the one of `disjoint_spans` that has this key."""
-        spans = self.disjoint_spans
-        return spans[bisect_right(spans, key, key=attrgetter("first")) - 1]
+        return self.disjoint_spans[bisect_right(self._first_keys, key) - 1]
+
+    @cached_property
+    def _first_keys(self) -> list[int]:
+        return [span.first for span in self.disjoint_spans]
 
     @property
     def key_count(self) -> int:

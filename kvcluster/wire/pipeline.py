@@ -54,6 +54,11 @@ class Pipeline:
         self._headers_start = frames.frame_header(HEADERS, END_HEADERS, 0, len(self._block))[:-4]
         # The HEADERS frame, the header of the DATA frame, and gRPC's prefix.
         self._pack = struct.Struct(f">5sI{len(self._block)}sIBIxI").pack
+        self._last_piece = b""
+        """The newest DATA frame that was not one whole message.
+
+        A server sends a large event to many streams in turns, one frame to each. Their incomplete messages share this object.
+        """
         self._buffer = connection.http2._buffer
         connection.http2._buffer = b""
         connection.pipeline = self
@@ -127,7 +132,9 @@ class Pipeline:
                     if is_whole_message and stream.partial is None:
                         stream._on_message(data[start + 5 : stop])
                     else:
-                        self._connection.on_data(stream, data[start:stop], False)
+                        if length != len(self._last_piece) or not data.startswith(self._last_piece, start):
+                            self._last_piece = data[start:stop]
+                        self._connection.on_data(stream, self._last_piece, False)
                     continue
             elif kind == HEADERS and stream_id in tokens and (headers := known_blocks.get(data[start:stop])):
                 if flags == END_HEADERS and headers.http_status == b"200":

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from kvcluster.wire import ClientConnection, Outcome, Pipeline, ServerConnection, WireLimits, codes
+from kvcluster.wire import ClientConnection, Outcome, Pipeline, ServerConnection, WireLimits, codes, frames
 from kvcluster.wire.method import BIDI, UNARY, RpcMethod
 from tests.helpers.call_counter import CountedCalls
 
@@ -99,3 +99,18 @@ def test_a_usual_response_calls_no_function_of_the_connection():
     with CountedCalls("kvcluster") as calls:
         pair.client.receive(responses)
     assert len(pair.outcomes) == 51 and len(calls.names) < 10
+
+
+def test_streams_that_receive_frames_in_turns_get_their_own_messages():
+    """Equal frames share one object. The third message differs from the others only in its last byte."""
+    client = ClientConnection()
+    Pipeline(client)
+    received: list[bytes] = []
+    streams = [client.open_stream("/s/Stream", received.append, list) for _ in range(3)]
+    client.receive(frames.settings_frame({}))
+    messages = [bytes(2995), bytes(2995), bytes(2994) + b"!"]
+    for start in range(0, 3000, 1000):
+        for stream, message in zip(streams, messages, strict=True):
+            piece = (len(message).to_bytes(5) + message)[start : start + 1000]
+            client.receive(frames.frame(frames.DATA, 0, stream.id, piece))
+    assert received == messages

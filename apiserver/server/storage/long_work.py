@@ -53,6 +53,12 @@ FLOOD_REQUESTS = 6
 
 With 12, eight busy writers made a watch-list 2.5 times as long. With 4, a write every 5 ms counted as a flood too often.
 """
+FLOOD_RESPONSES = 16
+"""The number of responses between two steps from which chunks are large again.
+
+Lists and watches never count as waiting, so only their responses show a flood of them, such as that after a restart. The
+value is twice the number of requests that the most credit pays for, so a steady stream of writes does not reach it.
+"""
 
 
 class LongWork:
@@ -63,7 +69,7 @@ class LongWork:
         paused_tasks: The number of tasks that are in `give_way`.
     """
 
-    __slots__ = ("waiting_requests", "_credit", "_steps_in_turn", "_small_chunks_left", "paused_tasks")
+    __slots__ = ("waiting_requests", "_credit", "_steps_in_turn", "_small_chunks_left", "_responses", "paused_tasks")
 
     def __init__(self) -> None:
         self.waiting_requests = 0
@@ -71,12 +77,14 @@ class LongWork:
         self._credit = 0.0  # in steps; negative if requests have had more than their share
         self._steps_in_turn = 0
         self._small_chunks_left = 0
+        self._responses = 0
 
     def count_response(self, size_bytes: int) -> None:
         """Charges a request to the credit. Call it if the request has finished while there were `paused_tasks`."""
         cost = min(REQUEST_STEPS + size_bytes / OBJECT_BYTES_PER_STEP, MAX_REQUEST_STEPS)
         self._credit = max(self._credit - cost, -MAX_DEBT)
         self._small_chunks_left = SMALL_CHUNKS
+        self._responses += 1
 
     def choose_chunk_bytes(self, usual_bytes: int) -> int:
         """Returns the size of the next chunk of a response, which is at most `usual_bytes`. Call it once for each chunk."""
@@ -108,6 +116,7 @@ class LongWork:
         """Lets the waiting requests finish, as far as the credit allows. It always yields to the event loop."""
         self._steps_in_turn = 0
         self.paused_tasks += 1
+        responses_before = self._responses
         try:
             if self._credit < MIN_CREDIT:
                 await unpatched.sleep(0)
@@ -121,3 +130,5 @@ class LongWork:
             self._credit = min(self._credit, 0.0)
         finally:
             self.paused_tasks -= 1
+            if self._responses - responses_before >= FLOOD_RESPONSES:
+                self._small_chunks_left = 0

@@ -15,7 +15,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Hashable, Sequen
 from typing import NamedTuple, Protocol
 
 from apiserver.objects.meta import offload
-from apiserver.server.http.encoding.compression import GZIP_HEADER, GzipTrailer, crc32, create_compressor, deflate_chunk
+from apiserver.server.http.encoding.compression import GZIP_HEADER, GzipTrailer, create_compressor, deflate_chunk
 from apiserver.server.storage import EncodedLines, LongWork, SharedChunks, Stored, end_of_chunk
 
 CHUNKED_LIST_BYTES = 1024 * 1024
@@ -27,6 +27,11 @@ THREAD_BYTES = 512 * 1024
 """The minimum size of a body or a chunk for compressing in a thread.
 
 Below it, compression takes at most a few milliseconds, which is not worth the handover.
+"""
+MAX_JOINED_BYTES, MAX_JOINED_DEFLATED_BYTES = 4 * 1024 * 1024, 256 * 1024
+"""The sizes, before and after compression, at which a reader sends the chunks that it has taken from other readers.
+
+Such a chunk costs only its checksum and its encryption, so that much of them takes about one step of long work.
 """
 
 Encode = Callable[[Sequence[Stored]], Awaitable[bytes]]
@@ -71,18 +76,19 @@ class ChunkedList:
 
     async def initial(self) -> AsyncIterator[EncodedLines]:
         yield EncodedLines(0, self._encoding.head, 1)
-        async for chunk, _ in self._chunks():
+        async for chunk, _, _ in self._chunks():
             yield EncodedLines(0, chunk, 1)
         yield EncodedLines(0, self._encoding.tail, 1)
 
-    async def _chunks(self) -> AsyncIterator[tuple[bytes, range]]:
-        """Yields the chunks between the head and the tail, each with the positions of its objects."""
+    async def _chunks(self) -> AsyncIterator[tuple[bytes, range, bool]]:
+        """Yields the chunks between the head and the tail, each with the positions of its objects and whether it was cached."""
         encoding = self._encoding
         items = self._items
         shared = self._shared
         start = 0
         while start < len(items):
             chunk_and_end = None if shared is None else shared.find((self._key, start))
+            is_cached = chunk_and_end is not None
             if chunk_and_end is None:
                 chunk_bytes = self._long_work.choose_chunk_bytes(encoding.chunk_bytes)
                 end = end_of_chunk(items, start, chunk_bytes, encoding.is_slow, encoding.measure)
@@ -92,7 +98,7 @@ class ChunkedList:
                     shared.put((self._key, start), *chunk_and_end)
             chunk, end = chunk_and_end
             self._long_work.count_step()
-            yield chunk, range(start, end)
+            yield chunk, range(start, end), is_cached
             start = end
 
     def attach(self, sink: _StreamSink) -> None:
@@ -125,25 +131,41 @@ class CompressedList(ChunkedList):
         yield EncodedLines(0, compressor.flush(), 1)
 
     async def _compress_chunks(self, shared: SharedChunks) -> AsyncIterator[EncodedLines]:
-        """Compresses each chunk by itself, so that the other readers of the list can use the result."""
+        """Compresses each chunk by itself, so that the other readers of the list can use the result.
+
+        Chunks that another reader has compressed are sent together. If each took a turn of the event loop, the informers
+        that list all pods after a restart would get their last chunk only after all other clients were served.
+        """
         head, tail = self._encoding.head, self._encoding.tail
         trailer = GzipTrailer()
         trailer.add(head)
         yield EncodedLines(0, GZIP_HEADER + deflate_chunk(head), 1)
-        async for chunk, positions in self._chunks():
-            trailer.add(chunk)
-            yield EncodedLines(0, await self._deflate(shared, chunk, positions), 1)
-        trailer.add(tail)
-        yield EncodedLines(0, deflate_chunk(tail) + trailer.encode(), 1)
 
-    async def _deflate(self, shared: SharedChunks, chunk: bytes, positions: range) -> bytes:
-        # The checksum is in the key because a webhook may convert the same objects differently for each reader.
-        key = (self._key, positions, crc32(chunk, 0))
-        if (cached := shared.find(key)) is not None:
-            return cached[0]
-        if len(chunk) < THREAD_BYTES:
-            deflated = deflate_chunk(chunk)
-        else:
-            deflated = await offload(len(chunk), deflate_chunk, chunk)
-        shared.put(key, deflated, positions.stop)
-        return deflated
+        unsent: list[bytes] = []
+        plain_bytes = deflated_bytes = 0
+        async for chunk, positions, is_cached in self._chunks():
+            checksum = trailer.add(chunk)
+            # The checksum is in the key because a webhook may convert the same objects differently for each reader.
+            key = (self._key, positions, checksum)
+            if (found := shared.find(key)) is not None:
+                deflated = found[0]
+            else:
+                deflated = await _deflate(chunk)
+                shared.put(key, deflated, positions.stop)
+                is_cached = False
+            unsent.append(deflated)
+            plain_bytes += len(chunk)
+            deflated_bytes += len(deflated)
+            if not is_cached or plain_bytes >= MAX_JOINED_BYTES or deflated_bytes >= MAX_JOINED_DEFLATED_BYTES:
+                yield EncodedLines(0, b"".join(unsent), 1)
+                unsent.clear()
+                plain_bytes = deflated_bytes = 0
+
+        trailer.add(tail)
+        yield EncodedLines(0, b"".join((*unsent, deflate_chunk(tail), trailer.encode())), 1)
+
+
+async def _deflate(chunk: bytes) -> bytes:
+    if len(chunk) < THREAD_BYTES:
+        return deflate_chunk(chunk)
+    return await offload(len(chunk), deflate_chunk, chunk)

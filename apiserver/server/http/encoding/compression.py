@@ -48,9 +48,12 @@ class GzipTrailer:
         self._checksum = 0
         self._size_bytes = 0
 
-    def add(self, chunk: bytes) -> None:
-        self._checksum = crc32(chunk, self._checksum)
+    def add(self, chunk: bytes) -> int:
+        """Records the next chunk, and returns the checksum of that chunk alone."""
+        checksum = crc32(chunk)
+        self._checksum = zlib.crc32_combine(self._checksum, checksum, len(chunk))
         self._size_bytes += len(chunk)
+        return checksum
 
     def encode(self) -> bytes:
         return _LAST_BLOCK + struct.pack("<II", self._checksum, self._size_bytes % 2**32)

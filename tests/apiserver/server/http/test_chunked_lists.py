@@ -6,11 +6,17 @@ import asyncio
 import gzip
 import json
 import socket
+from random import Random
 
 import pytest
 
 from apiserver.server.http import responses
-from apiserver.server.http.encoding.chunked_lists import CompressedList, Encoding
+from apiserver.server.http.encoding.chunked_lists import (
+    MAX_JOINED_BYTES,
+    MAX_JOINED_DEFLATED_BYTES,
+    CompressedList,
+    Encoding,
+)
 from apiserver.server.http.transport import connections as connections_module
 from apiserver.server.storage import LongWork, SharedChunks, Stored
 from apiserver.server.storage.watch_cache import MAX_PAGES
@@ -194,6 +200,27 @@ async def test_readers_whose_objects_are_converted_differently_share_no_compress
         return gzip.decompress(b"".join([lines.data async for lines in body.initial()]))
 
     assert await asyncio.gather(read(b"1"), read(b"2")) == [b"[1]", b"[2]"]
+
+
+@pytest.mark.parametrize(
+    ("size_bytes", "is_compressible", "later_writes"),
+    [(10, True, 2), (MAX_JOINED_BYTES // 2, True, 4), (MAX_JOINED_DEFLATED_BYTES // 2, False, 4)],
+    ids=["small", "large", "incompressible"],
+)
+async def test_chunks_that_another_reader_has_compressed_are_sent_together_up_to_a_limit(
+    size_bytes: int, is_compressible: bool, later_writes: int
+) -> None:
+    item = bytes(size_bytes) if is_compressible else Random(1).randbytes(size_bytes)
+    items, shared = [Stored(b"a", b"{}", 1)] * 5, SharedChunks()
+
+    async def encode(batch: object) -> bytes:
+        return item
+
+    for expected_writes in (len(items) + 2, later_writes):  # the first write has the head, and the last one the tail
+        body = CompressedList(items, Encoding(b"[", encode, b",", b"]", 1), LongWork(), shared)
+        writes = [lines.data async for lines in body.initial()]
+        assert len(writes) == expected_writes
+        assert gzip.decompress(b"".join(writes)) == b"[%b]" % b",".join([item] * len(items))
 
 
 @pytest.mark.parametrize("path", [CONFIGMAPS, f"{CONFIGMAPS}?watch=1"])

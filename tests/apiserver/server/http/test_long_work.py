@@ -13,7 +13,14 @@ from apiserver.objects.kinds.apiextensions import crd_spec
 from apiserver.server.http.transport.exchanges import ServerState
 from apiserver.server.storage import LongWork
 from apiserver.server.storage import stored as stored_module
-from apiserver.server.storage.long_work import FLOOD_REQUESTS, MAX_TURNS, QUIET_TURNS, SMALL_CHUNKS, STEP_CHUNK_BYTES
+from apiserver.server.storage.long_work import (
+    FLOOD_REQUESTS,
+    FLOOD_RESPONSES,
+    MAX_TURNS,
+    QUIET_TURNS,
+    SMALL_CHUNKS,
+    STEP_CHUNK_BYTES,
+)
 from tests.apiserver.server.http.conftest import CONFIGMAPS, TABLE, Http
 from tests.helpers.repetitions import integration_after, integration_after_rows
 
@@ -101,6 +108,22 @@ def test_chunks_are_large_again_some_time_after_the_last_request() -> None:
     long_work.count_response(500)
     sizes = [long_work.choose_chunk_bytes(usual_bytes) for _ in range(SMALL_CHUNKS + 1)]
     assert sizes == [STEP_CHUNK_BYTES] * SMALL_CHUNKS + [usual_bytes]
+
+
+@pytest.mark.parametrize(
+    ("responses", "waiting", "is_small"),
+    [(FLOOD_RESPONSES - 1, 0, True), (FLOOD_RESPONSES, 0, False), (FLOOD_RESPONSES, 1, True)],
+)
+async def test_a_flood_of_lists_and_watches_makes_chunks_large_unless_a_write_waits(
+    responses: int, waiting: int, is_small: bool
+) -> None:
+    long_work, usual_bytes = LongWork(), 10 * STEP_CHUNK_BYTES
+    giving_way = asyncio.create_task(long_work.give_way(), eager_start=True)
+    for _ in range(responses):
+        long_work.count_response(0)
+    await giving_way
+    long_work.waiting_requests = waiting
+    assert long_work.choose_chunk_bytes(usual_bytes) == (STEP_CHUNK_BYTES if is_small else usual_bytes)
 
 
 async def count_writes_beside(steps: int, writers: int, response_bytes: int, *, gives_way: bool) -> int:

@@ -63,6 +63,13 @@ TURN_FRAMES = 256
 """The HTTP/2 frames of all connections in one turn of the event loop: about 15 ms, if each begins a request."""
 TURN_WATCHES = 32
 """The watches that begin in one turn, in about 5 ms. No limit on requests in flight applies to them, so further ones wait."""
+SHORT_QUEUE = 16
+"""While fewer watches wait, each begins in a turn of its own. That delays a watch by as many turns as a write needs.
+
+If a client got all responses of a batch at once, it and the server would take turns at being idle. Also, once client-go's
+connection has no free stream, each of its callers dials another one until the first TLS handshake is complete. Short turns
+let that handshake overtake most of the batch.
+"""
 SERVER = "kvcluster"
 _CONTROLS = re.compile(r"[\x00-\x1f\x7f]")
 
@@ -89,7 +96,6 @@ class ServerState:
         switch: Passes requests to the pipeline.
         uploads: The reader of request bodies.
         input_budget: Counts the frames of HTTP/2, and the streams of lost connections.
-        watch_budget: Counts the watches that begin.
         is_stopping: Whether the server accepts no further requests.
         date: The current value of the Date header.
     """
@@ -98,12 +104,22 @@ class ServerState:
         self.switch = switch
         self.uploads = BodyReader()
         self.input_budget = TurnBudget(TURN_FRAMES, _call_soon)
-        self.watch_budget = TurnBudget(TURN_WATCHES, _call_soon)
+        self._watch_budget = TurnBudget(TURN_WATCHES, _call_soon)
+        self._waiting_watches = 0
         self.is_stopping = False
         self.date = ""
         self._audit_prefix, self._audit_number = str(uuid4())[:24], 0
         self._limit_buffers = limit_buffers
         self._unchecked_bytes = 0
+
+    async def wait_to_begin_watch(self) -> None:
+        """Waits for the turn of the event loop in which a watch may begin; see TURN_WATCHES and SHORT_QUEUE."""
+        cost = TURN_WATCHES if self._waiting_watches < SHORT_QUEUE else 1
+        self._waiting_watches += 1
+        try:
+            await self._watch_budget.take(cost)
+        finally:
+            self._waiting_watches -= 1
 
     def count_large_write(self, size_bytes: int) -> None:
         """Records a chunk of a large response. It may abort any channel, also that of the caller."""
@@ -214,7 +230,7 @@ class Exchange:
             with limit:
                 request = self._read(url)
                 if request.info.verb == "watch":
-                    await self._shared.watch_budget.take(1)
+                    await self._shared.wait_to_begin_watch()
                 response = await self._shared.switch.handle(request)
                 if len(response.body) + len(response.rest) > GZIP_BYTES and self._head.headers.accepts_gzip:
                     response = await _compress(response)

@@ -63,6 +63,23 @@ async def test_watches_begin_and_get_their_events_in_turns(http: Http, monkeypat
     await until(lambda: not cache.watches.count())
 
 
+@pytest.mark.parametrize(
+    ("count", "is_one_by_one"), [(exchanges.SHORT_QUEUE, True), (4 * exchanges.SHORT_QUEUE, False)]
+)
+async def test_watches_begin_one_by_one_unless_many_wait(
+    http: Http, monkeypatch: pytest.MonkeyPatch, count: int, is_one_by_one: bool
+):
+    """The client then gets its first response while the server is still opening the other watches."""
+    url = await open_tls(http.server)
+    cache = await http.server.registry.cache(http.server.registry.catalog.find("", "v1", "configmaps"))
+    joins = TurnCounter(monkeypatch, watches.WatchGroups, "join")
+    async with connect_http2(url) as client:
+        streams = [client.open("GET", f"{CONFIGMAPS}?watch=1&resourceVersion={cache.revision}") for _ in range(count)]
+        assert {await stream.status() for stream in streams} == {200}
+    assert sum(joins.counts) == count
+    assert (max(joins.counts) <= 2) == is_one_by_one  # the counter may join two turns
+
+
 async def test_a_bookmark_or_the_end_of_a_watch_overtakes_no_line():
     groups = watches.WatchGroups()
     group = groups.join("all", None, watches.JsonRender())

@@ -35,7 +35,7 @@ from benchmarks.servers import (
     python_with,
     stop,
 )
-from kvcluster.support.security.pki import issue_client, issue_serving, make_ca, write_pair
+from kvcluster.support.security.pki import issue_client, issue_serving, make_ca, make_kubeconfig_key, write_pair
 
 SECURE_FLAGS = ("--tls", "--authorization-mode=Node,RBAC")
 """The flags with which our API server does the same work as the kube-apiserver of `kubernetes`."""
@@ -267,7 +267,8 @@ def _write_files(directory: Path, url: str) -> None:
     authority = make_ca()
     write_pair(directory, "ca", authority)
     write_pair(directory, "server", issue_serving(authority, ["127.0.0.1"]))
-    write_pair(directory, "admin", issue_client(authority, "admin", ["system:masters"]))
+    # The same kind of key as in kvcluster's kubeconfig, so that a TLS handshake costs the client the same on both sides.
+    write_pair(directory, "admin", issue_client(authority, "admin", ["system:masters"], key=make_kubeconfig_key()))
     user = {"client-certificate": str(directory / "admin.crt"), "client-key": str(directory / "admin.key")}
     kubeconfig = {
         "apiVersion": "v1",

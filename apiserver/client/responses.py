@@ -15,6 +15,12 @@ from apiserver.objects.meta import Object
 from kvcluster.support.concurrency.tasks import Tasks
 from kvcluster.virtual_time.callees import copy_context_without_call, waiting_for_clock
 
+MAX_EAGER_READS = 31
+"""After this many reads of a watch, one waits for the event loop even if its event has arrived.
+
+Otherwise the reader of a backlog would keep timeouts, cancellations and all other tasks waiting until its end.
+"""
+
 
 class WatchEvent(NamedTuple):
     """A watch event. An ERROR event is raised as `StatusError` instead.
@@ -48,6 +54,7 @@ class WatchStream:
         self._events = _decode_events(stream, marks_end=marks_end)
         self._tasks = Tasks(on_failure=lambda error: None, expected=(Exception,))  # `__anext__` raises the error
         self._reading: asyncio.Task[WatchEvent | None] | None = None
+        self._eager_reads = 0
 
     def __del__(self) -> None:
         # Nobody can take the pending event anymore. The garbage collector may run in any thread.
@@ -69,8 +76,10 @@ class WatchStream:
         # The task is eager, so an event that has already arrived needs no turn of the event loop.
         while self._reading is None or not self._reading.done():
             if self._reading is None:
+                is_eager = self._eager_reads < MAX_EAGER_READS
+                self._eager_reads = self._eager_reads + 1 if is_eager else 0
                 self._reading = self._tasks.start(
-                    _read_next(self._events), "read of a watch", context=copy_context_without_call(), is_eager=True
+                    _read_next(self._events), "read of a watch", context=copy_context_without_call(), is_eager=is_eager
                 )
             else:
                 with waiting_for_clock():

@@ -42,6 +42,21 @@ async def test_events_that_have_arrived_need_no_turn_of_the_event_loop(client):
         assert (names, turns) == (["b", "c"], [])
 
 
+async def test_a_timeout_interrupts_the_reader_of_a_backlog(client):
+    names = [f"map-{number:03}" for number in range(100)]
+    for name in names:
+        await client.create("configmaps", builders.config_map(name), "default")
+    async with await client.watch("configmaps", "default", bookmarks=False) as stream:
+        events = [await anext(stream)]
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0):
+                async for event in stream:
+                    events.append(event)
+        assert len(events) < len(names) / 2
+        events += [await anext(stream) for _ in names[len(events) :]]
+    assert [event.object["metadata"]["name"] for event in events] == names
+
+
 async def test_close_ends_a_waiting_reader(client, settle):
     stream = await client.watch("secrets")
     reader = asyncio.ensure_future(anext(stream, "ended"))

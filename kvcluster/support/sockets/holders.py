@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 import psutil
 
-from kvcluster.support.sockets.socket_probe import Address
+from kvcluster.support.sockets.socket_probe import SHORTAGES, Address
 from kvcluster.support.timing import unpatched
 
 MAX_HOLDERS = 32
@@ -86,6 +86,9 @@ def find_holder(client: Address, server: Address, accepted_s: float, is_admitted
         accepted_s: The monotonic time at which the connection existed. A listing from before it proves nothing, because
             another user may have got the port since. A later one serves all clients that have connected at once.
         is_admitted: Whether a UID may use the port.
+
+    Raises:
+        OSError: This process is out of files or memory.
     """
     client, server, is_admitted = _normalize(client), _normalize(server), cache(is_admitted)
     wanted = (client, server)
@@ -111,7 +114,8 @@ def find_holder(client: Address, server: Address, accepted_s: float, is_admitted
             if search.has(wanted):
                 return Holder.ADMITTED
             is_complete = search.is_complete
-        except psutil.Error, OSError:
+        except (psutil.Error, OSError) as error:
+            _raise_shortage(error)
             is_complete = False
 
     # Linux hides the sockets of some of the user's processes, such as those of sshd and those in other PID namespaces.
@@ -193,12 +197,21 @@ def _read_socket_table() -> dict[Connection, int]:
     """Returns the UID of each open TCP socket; none if the system has no such table. Source: proc_net(5)."""
     uids = {}
     for name in ("tcp", "tcp6") if sys.platform == "linux" else ():
-        with suppress(OSError, ValueError), open(f"/proc/net/{name}") as table:
-            for line in table.readlines()[1:]:
-                _, local, remote, _, _, _, _, uid, _, inode, *_ = line.split()
-                if inode != "0":  # the table may show UID 0 for a closed socket
-                    uids[_decode(local), _decode(remote)] = int(uid)
+        try:
+            with open(f"/proc/net/{name}") as table:
+                for line in table.readlines()[1:]:
+                    _, local, remote, _, _, _, _, uid, _, inode, *_ = line.split()
+                    if inode != "0":  # the table may show UID 0 for a closed socket
+                        uids[_decode(local), _decode(remote)] = int(uid)
+        except (OSError, ValueError) as error:
+            _raise_shortage(error)
     return uids
+
+
+def _raise_shortage(error: Exception) -> None:
+    """Raises an error that a client can cause. It must not pass for a system that shows no sockets, which admits everybody."""
+    if isinstance(error, OSError) and error.errno in SHORTAGES:
+        raise error
 
 
 def _decode(address: str) -> Address:

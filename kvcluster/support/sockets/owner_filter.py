@@ -71,7 +71,12 @@ class OwnerFilter(asyncio.Protocol):
 
     def _on_searched(self, search: asyncio.Future[bool]) -> None:
         transport = self._transport
-        if transport.is_closing():
+        error = None if search.cancelled() else search.exception()
+        if isinstance(error, OSError):
+            log.debug("cannot find the owner of a new connection: %s", error)
+            transport.abort()
+            return
+        if error is None and transport.is_closing():
             return
         try:
             if search.cancelled() or self._listening.fileno() < 0:

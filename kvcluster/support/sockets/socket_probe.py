@@ -7,6 +7,7 @@ it tells `ss`. Sources: sock_diag(7), and `struct tcp_info` in linux/tcp.h.
 
 from __future__ import annotations
 
+import errno
 import socket
 import struct
 import sys
@@ -23,6 +24,8 @@ ALL_STATES = 0xFFFFFFFF
 NO_COOKIE = b"\xff" * 8
 RESPONSE_BYTES = 4096
 """A response about one socket has about 400 bytes."""
+SHORTAGES = (errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS)
+"""The errors that a client can cause, for example with many connections. They must not turn the check of owners off."""
 
 _HEADER = struct.Struct("=IHHII")
 """`struct nlmsghdr`: length, type, flags, sequence number and port."""

@@ -1,6 +1,7 @@
 """The ports of a store without credentials serve only the user who started it."""
 
 import asyncio
+import errno
 import json
 import os
 import socket
@@ -12,6 +13,7 @@ from contextlib import ExitStack, closing
 from functools import partial
 from http.client import HTTPConnection
 from pathlib import Path
+from unittest import mock
 from urllib.parse import urlsplit
 
 import psutil
@@ -177,6 +179,21 @@ def test_a_client_that_resets_its_connection_during_the_search_is_rejected(no_so
             accepted.recv(1)
         assert is_rejected()
     assert "admit all users" not in caplog.text
+
+
+@pytest.mark.parametrize("step", ["listing", "table"])
+def test_a_shortage_of_files_during_a_search_admits_nobody(monkeypatch, caplog, step):
+    # Another user can cause the shortage, with many connections.
+    if step == "table" and sys.platform != "linux":
+        pytest.skip("reads /proc")
+    exhausted = mock.Mock(side_effect=OSError(errno.EMFILE, "Too many open files"))
+    disown_clients(monkeypatch)
+    monkeypatch.setattr(owners, "send_query", lambda diagnostics, query: None)
+    monkeypatch.setattr(psutil.Process, "net_connections", exhausted if step == "listing" else deny)
+    monkeypatch.setattr(holders, "open", exhausted, raising=False)
+    with Cluster() as etcd, pytest.raises(ConnectionError):
+        get_health(etcd.url)
+    assert not [record for record in caplog.records if record.levelname in ("WARNING", "ERROR")]
 
 
 def test_a_system_that_shows_no_sockets_admits_everybody_and_logs_that_once(no_sock_diag, monkeypatch, caplog):

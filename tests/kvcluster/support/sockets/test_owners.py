@@ -140,8 +140,10 @@ def test_clients_that_have_given_up_share_their_searches(no_sock_diag, monkeypat
     assert len(searches) == holders.SEARCHES
 
 
-def connect_from_a_process(listener):
-    code = "import socket, sys; s = socket.create_connection(('127.0.0.1', int(sys.argv[1]))); sys.stdin.read()"
+def connect_from_a_process(listener, then="pass"):
+    code = (
+        f"import socket, sys; s = socket.create_connection(('127.0.0.1', int(sys.argv[1]))); {then}; sys.stdin.read()"
+    )
     return subprocess.Popen([sys.executable, "-c", code, str(listener.getsockname()[1])], stdin=subprocess.PIPE)
 
 
@@ -161,7 +163,9 @@ def test_a_search_says_nothing_about_a_later_client(no_sock_diag):
         socket.create_connection(listener.getsockname()).close()
         with listener.accept()[0] as accepted:
             assert is_other_user(accepted)
-        with connect_from_a_process(listener), listener.accept()[0] as accepted:
+        # Only clients that have closed their side share searches.
+        with connect_from_a_process(listener, "s.shutdown(socket.SHUT_WR)"), listener.accept()[0] as accepted:
+            assert accepted.recv(1) == b""
             assert not is_other_user(accepted)
 
 

@@ -247,6 +247,8 @@ class LoopThread:
         async def call() -> Any:
             task = asyncio.current_task()
             assert task is not None
+            if self._is_eager:  # `create_task` does not return if the first step raises SystemExit
+                follow(task)
             self._calls[task] = None
             try:
                 if self._hooks is not None:
@@ -263,7 +265,9 @@ class LoopThread:
                     self._hooks.after_call()
 
         def begin() -> None:
-            follow(loop.create_task(call(), eager_start=self._is_eager))
+            task = loop.create_task(call(), eager_start=self._is_eager)
+            if not self._is_eager:
+                follow(task)
 
         with self._lock:
             self.start()  # raises if another thread has begun the stop meanwhile

@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import gc
+import sys
 from collections.abc import Callable
 from typing import Any
 
 import pytest
 
 from kvcluster.support.concurrency.loop_thread import LoopThread
+from tests.helpers.waiting import WAIT_S
 
 
 class InterruptedLoop(asyncio.SelectorEventLoop):
@@ -85,4 +87,14 @@ def test_a_blocking_call_raises_its_error(is_eager: bool, error: type[BaseExcept
     thread = LoopThread("the loop", is_eager=is_eager)
     with pytest.raises(raised):
         thread.run(fail)
+    thread.stop()
+
+
+@pytest.mark.logs_errors("tried to exit")
+@pytest.mark.parametrize("is_eager", [False, True])
+def test_a_call_that_exits_in_its_first_step_reaches_its_caller(is_eager: bool):
+    thread = LoopThread("the loop", is_eager=is_eager)
+    assert isinstance(thread.submit(sys.exit).exception(WAIT_S), SystemExit)
+    with pytest.raises(SystemExit):
+        thread.run(sys.exit)
     thread.stop()

@@ -223,15 +223,29 @@ class LogCompactor:
         storage = self._storage
         first = storage.first_index()
         self._trim_spans(first - 1)  # a storage that frees its disk drops entries itself
+        self._is_retaining = False
+        # A link that is faster than the clients' writes carries the snapshot before the log has grown by its size.
+        is_oversized = self.log_bytes > max(config.max_log_bytes, self._snapshot_bytes)
+        # A snapshot holds the entries after it.
+        last_unheld = self._encoder_index or self.snapshot_index or self.applied_index
+        if last_unheld < first and not is_oversized:
+            return False
         target = self.applied_index - config.catch_up_entries
         stride = min(stride, max(config.catch_up_entries, 1))
         max_bytes, kept_bytes = config.max_catch_up_bytes, self.log_bytes
         if kept_bytes > SINGLE_MEMBER_CATCH_UP_BYTES and sum(map(len, storage.initial_state()[1])) == 1:
             max_bytes = min(max_bytes, SINGLE_MEMBER_CATCH_UP_BYTES)
-        self._is_retaining = False
         if kept_bytes <= max_bytes and target + 1 - first < stride:
             return False
-        limit = self._find_limit(first)
+        if is_oversized:
+            self._abort_snapshot()
+            self._release_snapshot()
+            limit = self.applied_index
+        else:
+            # A follower whose next entry is dropped already gains nothing from the later ones.
+            positions = [index for index in self._leadership.catch_up_positions() if index + 1 >= first]
+            self._is_retaining = bool(positions)
+            limit = min([last_unheld, *positions])
         target = min(target, limit)
         if kept_bytes > max_bytes:
             for last_index, _, weight in spans:
@@ -247,18 +261,6 @@ class LogCompactor:
         storage.compact(target)
         self._trim_spans(target)
         return count > MAX_PRUNE_ENTRIES
-
-    def _find_limit(self, first: int) -> int:
-        """Returns the last index that may be dropped from a log that begins at `first`. Enforces the size limit."""
-        # A link that is faster than the clients' writes carries the snapshot before the log has grown by its size.
-        if self.log_bytes > max(self._config.max_log_bytes, self._snapshot_bytes):
-            self._abort_snapshot()
-            self._release_snapshot()
-            return self.applied_index
-        # A follower whose next entry is dropped already gains nothing from the later ones.
-        positions = [index for index in self._leadership.catch_up_positions() if index + 1 >= first]
-        self._is_retaining = bool(positions)
-        return min([self._encoder_index or self.snapshot_index or self.applied_index, *positions])
 
     def _trim_spans(self, index: int) -> None:
         """Updates the entry groups after entries up to `index` were dropped. A partly dropped group's size is prorated."""

@@ -205,7 +205,8 @@ async def test_a_file_runs_on_dask(tmp_path: Path):
 async def test_changes_by_another_client_are_counted_separately(tmp_path: Path):
     async with AsyncCluster(members=1) as cluster, await connect([url := await cluster.listen()]) as client:
         plan = plan_of(tmp_path, "{put_total: 50, warm_up_s: 0, writers: [{}], watchers: [{prev_kv: true}]}", url)
-        running = asyncio.ensure_future(run_workers(plan))
+        await client.put(b"bench/0000000001", b"theirs")
+        running = asyncio.ensure_future(run_workers(replace(plan, yes=True)))  # it may overwrite that key
         while not running.done():
             await client.put(b"bench/0000000001", b"theirs")
             await client.put(b"bench/other", b"theirs")

@@ -44,7 +44,7 @@ class Callees:
     def hold(
         self, callee: str, timeout_s: float = math.inf, *, is_poll: Callable[[], bool] | None = None
     ) -> Iterator[Call]:
-        """Holds the running loop's virtual clock during the block. It does nothing in a loop without one.
+        """Holds the running loop's virtual clock during the block. A loop without one only counts the call.
 
         Args:
             callee: What the block calls, as messages name it.
@@ -54,11 +54,16 @@ class Callees:
         loop = asyncio.get_running_loop()
         holds = find_holds(loop)
         call = self._build_call(callee, is_poll)
+        records = records_of(loop)
         if holds is None:
-            yield call
+            records.open_calls += 1
+            try:
+                yield call
+            finally:
+                records.open_calls -= 1
             return
 
-        records_of(loop).activity.on_call(callee)
+        records.activity.on_call(callee)
         started_s = loop.time()
         deadline_s = started_s + timeout_s
         is_in_time = None

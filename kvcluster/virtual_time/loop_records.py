@@ -19,23 +19,25 @@ from kvcluster.virtual_time.reactions import ReactionWaits
 
 @dataclass(slots=True)
 class LoopRecords:
-    """The records of one event loop. Without a virtual clock, only `process_changes` and `explanations` have an effect.
+    """The records of one event loop. Without a virtual clock, only the last three have an effect.
 
     Attributes:
         holds: The calls into users' code that are in progress. Use `find_holds` to add one.
         activity: The writes and the calls, for the messages of timeouts.
         parking: Whether the pending brief steps have to wait.
-        process_changes: When processes under test stopped or started.
         reaction_waits: How long the clock has waited for clients.
+        process_changes: When processes under test stopped or started.
         explanations: The functions that each add a line to the message of a timeout.
+        open_calls: The number of calls into users' code that are in progress, in a loop without a clock to hold.
     """
 
     holds: Holds = field(default_factory=Holds)
     activity: Activity = field(default_factory=Activity)
     parking: Parking = field(default_factory=Parking)
-    process_changes: ProcessChanges = field(default_factory=ProcessChanges)
     reaction_waits: ReactionWaits = field(default_factory=ReactionWaits)
+    process_changes: ProcessChanges = field(default_factory=ProcessChanges)
     explanations: list[Callable[[], str]] = field(default_factory=list)
+    open_calls: int = 0
 
 
 # The loop of a virtual clock carries its records in the attribute `clock_records`. They refer to the cluster and so to the loop,

@@ -35,6 +35,23 @@ POLLED_KEYS = 6
 """One more than a controller has workers, so that the keys take turns."""
 PODS = "/api/v1/namespaces/default/pods"
 UNGATE = {"spec": {"schedulingGates": None}}
+POD_WEBHOOK = {
+    "apiVersion": "admissionregistration.k8s.io/v1",
+    "kind": "ValidatingWebhookConfiguration",
+    "metadata": {"name": "slow"},
+    "webhooks": [
+        {
+            "name": "slow.example.com",
+            "clientConfig": {"service": {"namespace": "hooks", "name": "slow"}},
+            "rules": [
+                {"apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"], "operations": ["CREATE", "UPDATE"]}
+            ],
+            "sideEffects": "None",
+            "admissionReviewVersions": ["v1"],
+            "timeoutSeconds": 30,
+        }
+    ],
+}
 
 
 def name_guard(code: Code) -> str:
@@ -146,28 +163,12 @@ def serving_webhook(kube: LocalCluster, latency_s: float) -> Iterator[None]:
         def log_message(self, format: str, *args: Any) -> None:
             pass
 
-    webhook = {
-        "name": "slow.example.com",
-        "clientConfig": {"service": {"namespace": "hooks", "name": "slow"}},
-        "rules": [
-            {"apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"], "operations": ["CREATE", "UPDATE"]}
-        ],
-        "sideEffects": "None",
-        "admissionReviewVersions": ["v1"],
-        "timeoutSeconds": 30,
-    }
-    configuration = {
-        "apiVersion": "admissionregistration.k8s.io/v1",
-        "kind": "ValidatingWebhookConfiguration",
-        "metadata": {"name": "slow"},
-        "webhooks": [webhook],
-    }
     with (
         TemporaryDirectory() as cert_dir,
         ThreadingHTTPServer(("127.0.0.1", 0), Handler) as server,
         ThreadPoolExecutor(1) as thread,
     ):
-        context = kube.install_webhooks(configuration, cert_dir, port=server.server_port).ssl_context()
+        context = kube.install_webhooks(POD_WEBHOOK, cert_dir, port=server.server_port).ssl_context()
         server.socket = context.wrap_socket(server.socket, server_side=True, do_handshake_on_connect=False)
         serving = thread.submit(server.serve_forever, poll_interval=0.01)
         try:

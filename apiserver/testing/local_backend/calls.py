@@ -5,6 +5,7 @@ a call arrives ──▶ the components react ──▶ the pods follow a late r
 
 from __future__ import annotations
 
+import asyncio
 from contextlib import suppress
 from time import thread_time
 
@@ -13,7 +14,9 @@ from apiserver.testing.local_backend.planes import Planes
 from apiserver.testing.method_marks import Effect, find_effect
 from kvcluster.support.concurrency.loop_thread import Call
 from kvcluster.support.timing import unpatched
-from kvcluster.virtual_time.virtual_clock import MAX_PASSING_BUSY_S
+from kvcluster.virtual_time.callees import list_holding_callees
+from kvcluster.virtual_time.loop_records import records_of
+from kvcluster.virtual_time.virtual_clock import MAX_PASSING_BUSY_S, MAX_REST_WAIT_S
 
 QUIET_TURNS = 40
 """In the caller's own event loop, the components are at rest after this many turns without a write.
@@ -38,6 +41,7 @@ class ClusterCalls:
         self._clock = time.virtual_clock
         self._planes = planes
         self._is_restless = False
+        self._are_callees_restless = False
         self._batch_spec = ""
         self._batch_names: set[str] = set()
         self._reads: set[str] = set()  # since the last call that was no read
@@ -45,12 +49,12 @@ class ClusterCalls:
     async def before_call(self, call: Call) -> None:
         clock = self._clock
         if clock is not None and clock.mode == "manual":
-            await clock.wait_at_rest(call.is_creator_blocked)
+            await self._wait_for_reactions(call)
             return
         self._forget_clients()
         if self._continues_batch(call):
             return
-        await self.wait_at_rest(waits_for_users=call.is_creator_blocked)
+        await self._wait_for_reactions(call)
         await self._follow_late_rules()
         if clock is not None and clock.skips_on_demand and self._is_repeated_read(call):
             # The skip precedes the read. After the last read of a loop, nobody waits any more.
@@ -80,10 +84,35 @@ class ClusterCalls:
         if self._clock is not None:
             self._clock.loop.clock_records.parking.has_client_asked = False
 
-    async def wait_at_rest(self, *, waits_for_users: bool = False) -> None:
+    async def _wait_for_reactions(self, call: Call) -> None:
+        """Lets the components react. If they wait for users' code, so does a call that is unlikely to come from that code.
+
+        A webhook or a controller may read and write through the test's cluster, but it has no reason to call `wait`.
+        """
+        if self._clock is not None and call.is_creator_blocked:
+            await self._clock.wait_at_rest(waits_for_users=True)
+            return
+        await self.wait_at_rest()
+        if find_effect(call.function) is Effect.WAITS:
+            await self._wait_for_callees()
+
+    async def _wait_for_callees(self) -> None:
+        """Waits for the calls into users' code, and for what follows from them. Beside code that hangs, it waits only once."""
+        if self._clock is not None:
+            if list_holding_callees(self._clock.loop, only_calls=True):
+                await self._clock.wait_at_rest(waits_for_users=True)
+            return
+        records = records_of(asyncio.get_running_loop())
+        deadline_s = unpatched.monotonic() + (0.0 if self._are_callees_restless else MAX_REST_WAIT_S)
+        while records.open_calls and unpatched.monotonic() < deadline_s:
+            await unpatched.sleep(POLL_S)
+            await self.wait_at_rest()
+        self._are_callees_restless = records.open_calls > 0
+
+    async def wait_at_rest(self) -> None:
         """Lets the components react, without waiting for a timer. Beside a cluster that never rests, it waits only once."""
         if self._clock is not None:
-            await self._clock.wait_at_rest(waits_for_users)
+            await self._clock.wait_at_rest()
             return
         plane = self._planes.latest
         if plane is None:

@@ -2,14 +2,17 @@
 
 import asyncio
 import itertools
+import socket
 import sys
+from contextlib import asynccontextmanager
 
 import pytest
+from aiohttp import web
 
 from apiserver import AsyncLocalCluster, LocalCluster
 from apiserver.controllers import ObjectController
 from tests.helpers.waiting import WAIT_S
-from tests.virtual_time.user_code import serving_webhook
+from tests.virtual_time.user_code import POD_WEBHOOK, serving_webhook
 
 TEMPLATE = {
     "metadata": {"labels": {"app": "web"}},
@@ -110,6 +113,74 @@ def test_that_holds_while_a_controller_waits_for_a_webhook(clock, monkeypatch):
         ACTIONS["delete without waiting"](kube)
         with pytest.raises(TimeoutError):
             WAITS["condition"](kube)
+
+
+@asynccontextmanager
+async def open_async_cluster(clock, **options):
+    """Yields `kube.aio` of a cluster with that clock, or for None, a cluster in the caller's event loop."""
+    if clock is None:
+        async with AsyncLocalCluster(**options) as kube:
+            yield kube
+    else:
+        with LocalCluster(time=clock, **options) as kube:
+            yield kube.aio
+
+
+@asynccontextmanager
+async def serving_async_webhook(kube, cert_dir, on_review):
+    async def review(request):
+        body = await request.json()
+        await on_review()
+        return web.json_response({**body, "response": {"uid": body["request"]["uid"], "allowed": True}})
+
+    application = web.Application()
+    application.router.add_post("/", review)
+    runner = web.AppRunner(application, handler_cancellation=True)
+    await runner.setup()
+    with socket.create_server(("127.0.0.1", 0)) as listener:
+        endpoint = await kube.install_webhooks(POD_WEBHOOK, cert_dir, port=listener.getsockname()[1])
+        await web.SockSite(runner, listener, ssl_context=endpoint.ssl_context()).start()
+        try:
+            yield
+        finally:
+            await runner.cleanup()
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("clock", [*CLOCKS, None])
+async def test_that_holds_for_an_asynchronous_wait_and_a_webhook_that_calls_the_cluster(clock, monkeypatch, tmp_path):
+    monkeypatch.setattr("kvcluster.virtual_time.virtual_clock.MAX_REST_WAIT_S", WAIT_S)
+    monkeypatch.setattr("apiserver.testing.local_backend.calls.MAX_REST_WAIT_S", WAIT_S)
+
+    async def on_review():
+        await kube.get("deployment/web")
+        await asyncio.sleep(0.05)
+
+    async with open_async_cluster(clock, apply=[WEB]) as kube, serving_async_webhook(kube, tmp_path, on_review):
+        await kube.wait("deployment/web", "Available", timeout_s=WAIT_S)
+        await kube.node("node-0").cordon()
+        await kube.delete("pods", label_selector="app=web", wait=False)
+        with pytest.raises(TimeoutError):
+            await WAITS["condition"](kube)
+
+
+@pytest.mark.integration
+@pytest.mark.parametrize("clock", [*CLOCKS, None])
+async def test_asynchronous_waits_return_beside_a_webhook_that_hangs(clock, tmp_path):
+    is_called, is_released = asyncio.Event(), asyncio.Event()
+
+    async def on_review():
+        is_called.set()
+        await is_released.wait()
+
+    async with open_async_cluster(clock) as kube, serving_async_webhook(kube, tmp_path, on_review):
+        await kube.create(WEB)
+        await is_called.wait()
+        for _ in range(100):  # if each one waited for a second, the webhook's timeout of 30 s would pass
+            await kube.wait("node/node-0", "Ready")
+        assert not [event for event in await kube.list("events") if event["reason"] == "FailedCreate"]
+        is_released.set()
+        await kube.wait("deployment/web", "Available", timeout_s=WAIT_S)
 
 
 @pytest.mark.parametrize("action", ["crash_loop", "not_ready", "patch", "apply", "taint", "scale"])

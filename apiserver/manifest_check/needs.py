@@ -7,7 +7,7 @@ The pods then run, and their other mistakes show. A pod that fits not even on it
 from __future__ import annotations
 
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import suppress
 from itertools import batched
@@ -43,6 +43,9 @@ class Needs:
         self._client = client
         self._add_node = add_node
         self._added_nodes = 0
+        self._added_labels: list[
+            tuple[str, dict[str, str]]
+        ] = []  # the UID of a pod's owner, and the labels of its node
         self._seen: set[str] = set()  # the UIDs of pods
         self._served: set[str] = set()  # those that have got a node of their own
         self._needs: defaultdict[str, dict[str, None]] = defaultdict(dict)  # by the UID of each pod and of its owners
@@ -84,9 +87,9 @@ class Needs:
                 self._needs[uid] |= dict.fromkeys(_list_needs(group[0]))
             pending = [pod for pod in group if _is_need(_find_rejection(pod))]
             self._seen.update(pod["metadata"]["uid"] for pod in pending)
-            await self._add_nodes([pod for pod in pending if not _is_pinned(pod)])
+            await self._add_nodes(owner, [pod for pod in pending if not _is_pinned(pod)])
 
-    async def _add_nodes(self, pods: list[Object]) -> None:
+    async def _add_nodes(self, owner: str, pods: list[Object]) -> None:
         """Adds nodes for pods of one workload."""
         if not pods:
             return
@@ -95,11 +98,22 @@ class Needs:
                 return
             self._added_nodes += 1
             name = f"added-{self._added_nodes}"
-            labels = dict.fromkeys(_list_topology_keys(batch[0]), name) | _choose_labels(batch[0])
+            labels = self._spread_labels(owner, batch[0], name)
+            self._added_labels.append((owner, labels))
             capacity = dict.fromkeys({"cpu", "memory", *_list_resources(batch[0])}, PLENTY)
             with suppress(StatusError, ValueError):  # a policy of the manifests may reject the node
                 await self._add_node(name, labels=labels, capacity=capacity, taints=None)
                 self._served.update(pod["metadata"]["uid"] for pod in batch)
+
+    def _spread_labels(self, owner: str, pod: Object, node_name: str) -> dict[str, str]:
+        """Returns the labels of a pod's new node. For example, pods that need a zone each take the allowed zones in turn."""
+        labels, allowed = _choose_labels(pod), _find_allowed_values(pod)
+        for key in _list_topology_keys(pod):
+            of_owner = Counter(added.get(key) for uid, added in self._added_labels if uid == owner)
+            of_all = Counter(added.get(key) for _, added in self._added_labels)
+            values = allowed.get(key) or [labels.get(key, node_name)]
+            labels[key] = min(values, key=lambda value: (of_owner[value], of_all[value]))  # noqa: B023 - called at once
+        return labels
 
 
 def list_schedulers(value: Any) -> Iterator[str]:
@@ -164,7 +178,22 @@ def _choose_labels(pod: Object) -> dict[str, str]:
                 labels.setdefault(key, "other")
             elif operator in ("Gt", "Lt") and value.isdecimal():
                 labels[key] = str(int(value) + (1 if operator == "Gt" else -1))
+    labels |= {key: values[0] for key, values in _find_allowed_values(pod).items() if values}
     return labels | dict(pod["spec"].get("nodeSelector") or {})
+
+
+def _find_allowed_values(pod: Object) -> dict[str, list[str]]:
+    """Returns the values that a node may have, for each label in the pod's nodeSelector or in an `In` of its first term."""
+    expressions = [each for term in _list_node_terms(pod)[:1] for each in term.get("matchExpressions") or ()]
+    allowed = {key: [value] for key, value in (pod["spec"].get("nodeSelector") or {}).items()}
+    for expression in expressions:
+        if expression["operator"] == "In":
+            key, values = expression["key"], expression["values"]
+            allowed[key] = [value for value in allowed.get(key, values) if value in values]
+    for expression in expressions:
+        if expression["operator"] == "NotIn" and (key := expression["key"]) in allowed:
+            allowed[key] = [value for value in allowed[key] if value not in expression["values"]]
+    return allowed
 
 
 def _list_topology_keys(pod: Object) -> list[str]:

@@ -48,6 +48,26 @@ def test_the_other_mistakes_of_such_a_workload_are_found():
     assert output.count('secret "absent" not found') >= len(NEEDS)
 
 
+def require_nodes(*expressions):
+    term = {"matchExpressions": [dict(zip(("key", "operator", "values"), each, strict=True)) for each in expressions]}
+    return {"nodeAffinity": {REQUIRED: {"nodeSelectorTerms": [term]}}}
+
+
+@pytest.mark.parametrize("kind", ["Deployment", "StatefulSet"])
+@pytest.mark.parametrize(("zones", "expected_code"), [("abcde", 0), ("abcd", 1)])
+def test_each_replica_gets_one_of_the_allowed_zones(kind, zones, expected_code):
+    zone = "topology.kubernetes.io/zone"
+    affinity = require_nodes((zone, "In", [*zones])) | {"podAntiAffinity": {REQUIRED: [APART | {"topologyKey": zone}]}}
+    code, output = check(workload("web", {"affinity": affinity}, {}, kind))
+    assert code == expected_code, output
+
+
+def test_an_added_node_meets_all_requirements_for_a_label():
+    affinity = require_nodes(("pool", "NotIn", ["a"]), ("pool", "In", ["a", "b", "c"]), ("pool", "In", ["a", "d", "c"]))
+    code, output = check(workload("picky", {"affinity": affinity}, {}))
+    assert code == 0 and "labels pool=c" in output, output
+
+
 def test_a_pod_that_fits_on_no_node_stays_a_problem():
     pod = NEEDS["pool"][0] | {"nodeSelector": {"pool": "batch"}}
     assert check(workload("torn", pod, {}))[0] == 1

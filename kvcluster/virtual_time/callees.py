@@ -44,7 +44,7 @@ class Callees:
     def hold(
         self, callee: str, timeout_s: float = math.inf, *, is_poll: Callable[[], bool] | None = None
     ) -> Iterator[Call]:
-        """Holds the running loop's virtual clock during the block. A loop without one only counts the call.
+        """Holds the running loop's virtual clock during the block. It does nothing in a loop without one.
 
         Args:
             callee: What the block calls, as messages name it.
@@ -54,16 +54,11 @@ class Callees:
         loop = asyncio.get_running_loop()
         holds = find_holds(loop)
         call = self._build_call(callee, is_poll)
-        records = records_of(loop)
         if holds is None:
-            records.open_calls += 1
-            try:
-                yield call
-            finally:
-                records.open_calls -= 1
+            yield call
             return
 
-        records.activity.on_call(callee)
+        records_of(loop).activity.on_call(callee)
         started_s = loop.time()
         deadline_s = started_s + timeout_s
         is_in_time = None
@@ -114,6 +109,17 @@ def changing_process(description: str, *, is_waiting: Callable[[], bool] = lambd
     finally:
         holds.process_changes.remove((hold, is_waiting))
         changes.end(loop.time())
+
+
+@contextmanager
+def calling_webhook() -> Iterator[None]:
+    """Counts the block as a call to a webhook, for which a test's `wait` waits on every clock."""
+    records = records_of(asyncio.get_running_loop())
+    records.webhook_calls += 1
+    try:
+        yield
+    finally:
+        records.webhook_calls -= 1
 
 
 def list_holding_callees(loop: asyncio.AbstractEventLoop, *, only_calls: bool = False) -> set[str]:

@@ -28,7 +28,7 @@ class LoopRecords:
         reaction_waits: How long the clock has waited for clients.
         process_changes: When processes under test stopped or started.
         explanations: The functions that each add a line to the message of a timeout.
-        open_calls: The number of calls into users' code that are in progress, in a loop without a clock to hold.
+        webhook_calls: The number of calls to webhooks that are in progress.
     """
 
     holds: Holds = field(default_factory=Holds)
@@ -37,7 +37,7 @@ class LoopRecords:
     reaction_waits: ReactionWaits = field(default_factory=ReactionWaits)
     process_changes: ProcessChanges = field(default_factory=ProcessChanges)
     explanations: list[Callable[[], str]] = field(default_factory=list)
-    open_calls: int = 0
+    webhook_calls: int = 0
 
 
 # The loop of a virtual clock carries its records in the attribute `clock_records`. They refer to the cluster and so to the loop,

@@ -40,7 +40,7 @@ from kvcluster.support.kubeconfig import Kubeconfig, KubeconfigError
 from kvcluster.support.kubeconfig.renewal import RenewedCredentials
 from kvcluster.support.timing import unpatched
 from kvcluster.support.timing.clock import Clock, SystemClock
-from kvcluster.virtual_time.callees import Callees
+from kvcluster.virtual_time.callees import Callees, calling_webhook
 from kvcluster.virtual_time.holds import Call
 
 MAX_RESPONSE_BYTES = 64 * 1024 * 1024
@@ -134,7 +134,7 @@ class WebhookClient:
         url = str(client["url"]) if service is None else _service_url(service)
         callee = f"webhook {name} at {_hide_password(url)}" if name else f"webhook {_hide_password(url)}"
         try:
-            with self._callees.hold(callee) as call:
+            with calling_webhook(), self._callees.hold(callee) as call:
                 async with _cancellable_timeout(timeout_s, call):
                     if service is None:
                         parsed = urlsplit(url)

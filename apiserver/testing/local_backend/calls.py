@@ -41,7 +41,7 @@ class ClusterCalls:
         self._clock = time.virtual_clock
         self._planes = planes
         self._is_restless = False
-        self._are_callees_restless = False
+        self._are_webhooks_restless = False
         self._batch_spec = ""
         self._batch_names: set[str] = set()
         self._reads: set[str] = set()  # since the last call that was no read
@@ -87,27 +87,30 @@ class ClusterCalls:
     async def _wait_for_reactions(self, call: Call) -> None:
         """Lets the components react. If they wait for users' code, so does a call that is unlikely to come from that code.
 
-        A webhook or a controller may read and write through the test's cluster, but it has no reason to call `wait`.
+        A webhook may read and write through the test's cluster, but it has no reason to call `wait`.
         """
         if self._clock is not None and call.is_creator_blocked:
             await self._clock.wait_at_rest(waits_for_users=True)
             return
         await self.wait_at_rest()
         if find_effect(call.function) is Effect.WAITS:
-            await self._wait_for_callees()
+            await self._wait_for_webhooks()
 
-    async def _wait_for_callees(self) -> None:
-        """Waits for the calls into users' code, and for what follows from them. Beside code that hangs, it waits only once."""
+    async def _wait_for_webhooks(self) -> None:
+        """Waits for the calls to webhooks, and for what follows from them. Beside one that hangs, it waits only once.
+
+        A busy controller is no reason to wait, because the test may be waiting for a state in the middle of its reconcile.
+        """
+        records = records_of(asyncio.get_running_loop())
         if self._clock is not None:
-            if list_holding_callees(self._clock.loop, only_calls=True):
+            if records.webhook_calls and list_holding_callees(self._clock.loop, only_calls=True):
                 await self._clock.wait_at_rest(waits_for_users=True)
             return
-        records = records_of(asyncio.get_running_loop())
-        deadline_s = unpatched.monotonic() + (0.0 if self._are_callees_restless else MAX_REST_WAIT_S)
-        while records.open_calls and unpatched.monotonic() < deadline_s:
+        deadline_s = unpatched.monotonic() + (0.0 if self._are_webhooks_restless else MAX_REST_WAIT_S)
+        while records.webhook_calls and unpatched.monotonic() < deadline_s:
             await unpatched.sleep(POLL_S)
             await self.wait_at_rest()
-        self._are_callees_restless = records.open_calls > 0
+        self._are_webhooks_restless = records.webhook_calls > 0
 
     async def wait_at_rest(self) -> None:
         """Lets the components react, without waiting for a timer. Beside a cluster that never rests, it waits only once."""

@@ -183,6 +183,30 @@ async def test_asynchronous_waits_return_beside_a_webhook_that_hangs(clock, tmp_
         await kube.wait("deployment/web", "Available", timeout_s=WAIT_S)
 
 
+@pytest.mark.parametrize("clock", [*CLOCKS, None])
+async def test_an_asynchronous_wait_sees_a_state_in_the_middle_of_a_reconcile(clock, monkeypatch):
+    # With these limits, a wait that lets the reconcile end first cannot return in time.
+    monkeypatch.setattr("kvcluster.virtual_time.virtual_clock.MAX_REST_WAIT_S", 2 * WAIT_S)
+    monkeypatch.setattr("apiserver.testing.local_backend.calls.MAX_REST_WAIT_S", 2 * WAIT_S)
+    monkeypatch.setattr("kvcluster.virtual_time.holds.MAX_HOLD_S", 2 * WAIT_S)
+
+    class Provisioner(ObjectController):
+        resource = "secrets"
+
+        def __init__(self, context):
+            super().__init__(context)
+            self.client = context.client
+
+        async def reconcile_object(self, key, secret):
+            await self.client.patch("secrets", "db", {"metadata": {"labels": {"phase": "provisioning"}}}, "default")
+            await asyncio.Event().wait()
+
+    async with open_async_cluster(clock, controllers=[Provisioner]) as kube:
+        await kube.create({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": "db"}})
+        async with asyncio.timeout(WAIT_S):
+            await kube.wait("secret/db", lambda secret: secret["metadata"].get("labels"), timeout_s=WAIT_S)
+
+
 @pytest.mark.parametrize("action", ["crash_loop", "not_ready", "patch", "apply", "taint", "scale"])
 async def test_that_holds_in_the_event_loop_of_the_caller(action):
     async with AsyncLocalCluster(apply=[WEB]) as kube:

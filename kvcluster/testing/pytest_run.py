@@ -34,6 +34,8 @@ KUBECONFIG, CONTEXT, VERSION = "--kvcluster-kubeconfig", "--kvcluster-context", 
 ALLOW_NAMESPACE = "--kvcluster-allow-namespace"
 OPTIONS = KUBECONFIG, CONTEXT, VERSION, ALLOW_NAMESPACE
 """The options have our name, because pytest fails if a project defines one of them too, as many do with --kubeconfig."""
+project_dirs: list[str] = []
+"""The root directory of each run of pytest that is in progress. A container of `run` must not change the files there."""
 
 
 def check_real_files() -> None:
@@ -92,6 +94,8 @@ class PytestRun:
         """Restores the fake cluster of `kube_session`, while there is one."""
         self._users: SessionUsers | None = None
         """The cluster of `kube_session` and the wider fixtures that depend on it, while there is one."""
+        project_dirs.append(str(config.rootpath))
+        config.add_cleanup(partial(project_dirs.remove, str(config.rootpath)))
         if any(config.getoption(name) is not None for name in OPTIONS):
             self.real = import_fixtures("options").read_options(config)
 

@@ -15,6 +15,7 @@ import shutil
 import sys
 import tempfile
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
 
 from apiserver.objects import api
 from apiserver.sandbox.rootfs import HOST_ROOT, Volume
@@ -24,6 +25,7 @@ from apiserver.testing.processes.program import Program
 
 MOVED_DIR = "/.work"
 """Where a process finds its working directory if a volume covers that, and its command needs the files there."""
+_PROJECT_MARKS = (".git", "pyproject.toml", "setup.py", "go.mod", "package.json", "Cargo.toml")
 _SHELLS = ("sh", "ash", "bash", "dash", "zsh")
 _RUNNERS = ("go", "dlv", "uv", "npm", "npx", "cargo", "kopf", "uvicorn", "gunicorn", "coverage")
 """The tools that take a program of the working directory as an argument, besides interpreters."""
@@ -130,7 +132,7 @@ class HostPaths:
         if (
             not self.is_covered(path)
             and not is_beneath(path, self._list_shared())
-            and not is_beneath(os.getcwd(), [path])
+            and not any(is_beneath(project, [path]) for project in self._projects)
         ):
             self._add(Volume(path, path))
 
@@ -280,14 +282,29 @@ def _find_installation(path: str) -> str:
 
 
 def _list_projects() -> list[str]:
-    """Returns the test's directory, and the one in which its process was started, since a test may change its directory."""
-    paths = (os.getcwd(), os.environ.get("PWD", ""))
-    return [*dict.fromkeys(os.path.realpath(path) for path in paths if os.path.isabs(path) and os.path.isdir(path))]
+    """Returns the directories that have the user's project, outer ones first."""
+    # A test may change its directory, and pytest may be started outside the project.
+    paths = [os.getcwd(), os.environ.get("PWD", "")]
+    if pytest_run := sys.modules.get("kvcluster.testing.pytest_run"):  # an import would need pytest
+        paths += pytest_run.project_dirs
+    projects = {os.path.realpath(path) for path in paths if os.path.isabs(path) and os.path.isdir(path)}
+
+    # Each of those may be a subdirectory of the project. That matters only where named paths are shared.
+    temporary = _list_temporary_dirs()
+    for parent in {str(parent) for project in projects for parent in Path(project).parents}:
+        is_temporary = is_beneath(parent, temporary) and parent not in temporary
+        if is_temporary and any(os.path.exists(f"{parent}/{mark}") for mark in _PROJECT_MARKS):
+            projects.add(parent)
+    return sorted(projects)
+
+
+def _list_temporary_dirs() -> set[str]:
+    return {os.path.realpath("/tmp"), os.path.realpath(tempfile.gettempdir())}
 
 
 def _list_temporary_paths(program: Program, projects: Sequence[str]) -> list[str]:
     """Returns the existing paths below the temporary directory that the test names, outer ones first."""
-    temporary = {os.path.realpath("/tmp"), os.path.realpath(tempfile.gettempdir())}
+    temporary = _list_temporary_dirs()
     protected = [*projects, os.path.realpath(os.path.expanduser("~"))]
     found = set()
     for named in program.list_named_paths():

@@ -83,6 +83,35 @@ def test_a_shared_directory_does_not_share_the_project_in_it(kube, project: Path
     assert (project / "work.py").exists() and (tmp_path / "x").exists()
 
 
+@pytest.mark.parametrize("mark", [".git", "pyproject.toml"])
+@pytest.mark.parametrize("named", ["", "project", "project/src"])
+def test_a_project_is_not_shared_from_its_subdirectory(kube, project: Path, tmp_path: Path, monkeypatch, mark, named):
+    for name in ("src", "tests"):
+        (project / name).mkdir()
+    for name in (mark, "src/main.py", "tests/test.py"):
+        (project / name).touch()
+    monkeypatch.chdir(project / "tests")
+    kube.pods().run([*shell("rm test.py ../src/main.py && echo done"), tmp_path / named])
+    assert run_to_end(kube) == ["done"]
+    assert (project / "src/main.py").exists() and (project / "tests/test.py").exists()
+
+
+def test_the_root_directory_of_pytest_is_not_shared_from_elsewhere(project: Path, tmp_path: Path):
+    test = f"""
+def test(kube):
+    kube.pods().run(["rm", {str(project / "work.py")!r}, "-f", {str(project / "new")!r}])
+    kube.apply({pod("p", restartPolicy="Never")!r})
+    kube.wait("pod/p", "Succeeded", timeout_s={WAIT_S})
+"""
+    (project / "test_it.py").write_text(test)
+    (project / "pytest.ini").touch()
+    (elsewhere := tmp_path / "elsewhere").mkdir()
+    command = [sys.executable, "-m", "pytest", project, f"--basetemp={tmp_path / 'inner'}"]
+    result = subprocess.run(command, cwd=elsewhere, capture_output=True, text=True)
+    assert result.returncode == 0, result.stdout
+    assert (project / "work.py").exists()
+
+
 def test_a_project_that_has_the_temporary_directory_is_not_shared(kube, monkeypatch):
     with tempfile.TemporaryDirectory(dir="/tmp") as project, monkeypatch.context() as patch:
         paths = [Path(project, "src"), Path(project, "scratch/out")]

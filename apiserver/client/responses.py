@@ -13,13 +13,8 @@ from apiserver.client.transport import LineStream, TransportResponse
 from apiserver.errors import StatusError
 from apiserver.objects.meta import Object
 from kvcluster.support.concurrency.tasks import Tasks
+from kvcluster.support.timing import unpatched
 from kvcluster.virtual_time.callees import copy_context_without_call, waiting_for_clock
-
-MAX_EAGER_READS = 31
-"""After this many reads of a watch, one waits for the event loop even if its event has arrived.
-
-Otherwise the reader of a backlog would keep timeouts, cancellations and all other tasks waiting until its end.
-"""
 
 
 class WatchEvent(NamedTuple):
@@ -54,7 +49,7 @@ class WatchStream:
         self._events = _decode_events(stream, marks_end=marks_end)
         self._tasks = Tasks(on_failure=lambda error: None, expected=(Exception,))  # `__anext__` raises the error
         self._reading: asyncio.Task[WatchEvent | None] | None = None
-        self._eager_reads = 0
+        self._is_closed = False
 
     def __del__(self) -> None:
         # Nobody can take the pending event anymore. The garbage collector may run in any thread.
@@ -72,15 +67,18 @@ class WatchStream:
         return self
 
     async def __anext__(self) -> WatchEvent:
+        if self._is_closed:
+            raise StopAsyncIteration
         # A cancellation would end the generators of the transport. So a task reads, and keeps its event for the next call.
-        # The task is eager, so an event that has already arrived needs no turn of the event loop.
+        # The task is eager, so an event that has already arrived needs only one turn of the event loop. Without that turn,
+        # the reader of a backlog would keep timeouts, cancellations and other tasks waiting.
         while self._reading is None or not self._reading.done():
             if self._reading is None:
-                is_eager = self._eager_reads < MAX_EAGER_READS
-                self._eager_reads = self._eager_reads + 1 if is_eager else 0
                 self._reading = self._tasks.start(
-                    _read_next(self._events), "read of a watch", context=copy_context_without_call(), is_eager=is_eager
+                    _read_next(self._events), "read of a watch", context=copy_context_without_call(), is_eager=True
                 )
+                if self._reading.done():
+                    await unpatched.sleep(0)
             else:
                 with waiting_for_clock():
                     await asyncio.wait([self._reading])
@@ -91,7 +89,8 @@ class WatchStream:
         return event
 
     async def close(self) -> None:
-        """Closes the watch."""
+        """Closes the watch. A loop over it then ends, without the events that it has not read."""
+        self._is_closed = True
         self._tasks.cancel()
         await self._stream.close()
         await self._tasks.wait()

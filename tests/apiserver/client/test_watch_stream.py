@@ -31,15 +31,17 @@ async def test_timeouts_lose_no_event(transport):
                 assert event.object["metadata"]["name"] == name
 
 
-async def test_events_that_have_arrived_need_no_turn_of_the_event_loop(client):
+async def test_events_that_have_arrived_need_one_turn_of_the_event_loop(client):
     for name in "abc":
         await client.create("configmaps", builders.config_map(name), "default")
     async with await client.watch("configmaps", "default") as stream:
         await anext(stream)
-        turns: list[None] = []
-        asyncio.get_running_loop().call_soon(turns.append, None)
-        names = [(await anext(stream)).object["metadata"]["name"] for _ in "bc"]
-        assert (names, turns) == (["b", "c"], [])
+        order, loop = [], asyncio.get_running_loop()
+        loop.call_soon(order.append, "first turn")
+        loop.call_soon(loop.call_soon, order.append, "second turn")
+        for _ in "bc":
+            order.append((await anext(stream)).object["metadata"]["name"])
+        assert order == ["first turn", "b", "second turn", "c"]
 
 
 async def test_a_timeout_interrupts_the_reader_of_a_backlog(client):
@@ -52,9 +54,20 @@ async def test_a_timeout_interrupts_the_reader_of_a_backlog(client):
             async with asyncio.timeout(0):
                 async for event in stream:
                     events.append(event)
-        assert len(events) < len(names) / 2
+        assert len(events) <= 3
         events += [await anext(stream) for _ in names[len(events) :]]
     assert [event.object["metadata"]["name"] for event in events] == names
+
+
+async def test_close_ends_a_loop_over_a_backlog(client):
+    for name in "abc":
+        await client.create("configmaps", builders.config_map(name), "default")
+    stream = await client.watch("configmaps", "default", bookmarks=False)
+    names = []
+    async for event in stream:
+        names.append(event.object["metadata"]["name"])
+        await stream.close()
+    assert names == ["a"]
 
 
 async def test_close_ends_a_waiting_reader(client, settle):

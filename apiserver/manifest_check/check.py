@@ -156,12 +156,8 @@ async def _check(cluster: Target, manifests: Sequence[Manifest], routed: Collect
     )
     findings += await _find_unexamined(cluster, manifests_of, diagnosis.unlisted)
     problems = defaultdict(list)
-    for problem in diagnosis.problems:
-        if (
-            not _is_created_later(problem, manifests)
-            and not _is_routed(problem, routed)
-            and not needs.explains(problem)
-        ):
+    for problem in await needs.leave_out(diagnosis.problems):
+        if not _is_created_later(problem, manifests) and not _is_routed(problem, routed):
             problems[problem.object["metadata"]["uid"]].append(problem)
     for uid, job in jobs.started.items():
         problems[uid] = _add_failure(problems[uid], _find_job_failure(problems[job["metadata"]["uid"]]))
@@ -298,17 +294,13 @@ class _Hooks:
         if missing is not None:
             message = f"it waits for {missing.name}, which does not exist in the phase {phase}"
             self._add([_add_hint(Finding("not ready", hook, message), phase)])
-        for problem in diagnosis.problems:
+        for problem in await self._needs.leave_out(diagnosis.problems):
             if problem.object["metadata"]["uid"] != uid:
                 service = services[problem.object["metadata"]["uid"]]
                 if service is not None and problem.obstacle.state is State.PARTLY_SERVED:
                     self._add([Finding("warning", service, problem.message, is_mistake=False)])
                 continue
-            if (
-                _is_created_later(problem, creators)
-                or _is_routed(problem, self._routed)
-                or self._needs.explains(problem)
-            ):
+            if _is_created_later(problem, creators) or _is_routed(problem, self._routed):
                 continue
             if problem.obstacle.is_progressing and not helm_hooks.is_awaited(hook):
                 continue  # Helm does not wait for it

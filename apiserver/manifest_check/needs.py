@@ -14,7 +14,8 @@ from itertools import batched
 from typing import Any
 
 from apiserver.client import Client, Object, find_condition
-from apiserver.diagnosis.verdicts import Problem
+from apiserver.diagnosis.loading import diagnose_object
+from apiserver.diagnosis.verdicts import Problem, Severity
 from apiserver.errors import StatusError
 from apiserver.objects import api
 
@@ -43,9 +44,7 @@ class Needs:
         self._client = client
         self._add_node = add_node
         self._added_nodes = 0
-        self._added_labels: list[
-            tuple[str, dict[str, str]]
-        ] = []  # the UID of a pod's owner, and the labels of its node
+        self._added_labels: list[tuple[str, dict[str, str]]] = []  # of each node, after the UID of its workload
         self._seen: set[str] = set()  # the UIDs of pods
         self._served: set[str] = set()  # those that have got a node of their own
         self._needs: defaultdict[str, dict[str, None]] = defaultdict(dict)  # by the UID of each pod and of its owners
@@ -55,9 +54,25 @@ class Needs:
         needs = self._needs.get(uid)
         return f"it needs {', and '.join(needs)}" if needs else ""
 
-    def explains(self, problem: Problem) -> bool:
+    async def leave_out(self, problems: Iterable[Problem]) -> list[Problem]:
+        """Returns the problems that are no needs. A need must not hide what is wrong with a pod that has found a node."""
+        kept = []
+        for problem in problems:
+            if not self._explains(problem):
+                kept.append(problem)
+            elif placed := next((pod for pod in problem.pods if pod["spec"].get("nodeName")), None):
+                diagnosis = await diagnose_object(self._client, "Pod", placed)
+                kept += [
+                    problem._replace(obstacle=cause.obstacle.inherited(problem.obstacle.summary))
+                    for cause in diagnosis.select(Severity.PROBLEM)
+                ]
+        return kept
+
+    def _explains(self, problem: Problem) -> bool:
         """Returns whether a problem is only a need for which no node was added."""
-        if not self.describe(problem.object["metadata"]["uid"]) or not _is_need(problem.message):
+        if not self.describe(problem.object["metadata"]["uid"]):
+            return False
+        if not _is_need(problem.message, problem.obstacle.source):
             return False
         return not any(
             pod["metadata"]["uid"] in self._served for pod in (*problem.obstacle.pods, problem.obstacle.source)
@@ -85,9 +100,12 @@ class Needs:
         for owner, group in groups.items():
             for uid in (owner, *(_list_owners(owners[owner]) if owner in owners else ())):
                 self._needs[uid] |= dict.fromkeys(_list_needs(group[0]))
-            pending = [pod for pod in group if _is_need(_find_rejection(pod))]
+            pending = [pod for pod in group if _is_need(_find_rejection(pod), pod)]
             self._seen.update(pod["metadata"]["uid"] for pod in pending)
-            await self._add_nodes(owner, [pod for pod in pending if not _is_pinned(pod)])
+            # The pods of a DaemonSet cannot move. It gets one node, so that one more pod of it runs there.
+            movable = [pod for pod in pending if not _is_pinned(pod)]
+            has_node = any(uid == owner for uid, _ in self._added_labels)
+            await self._add_nodes(owner, movable if movable or has_node else pending[:1])
 
     async def _add_nodes(self, owner: str, pods: list[Object]) -> None:
         """Adds nodes for pods of one workload."""
@@ -103,7 +121,7 @@ class Needs:
             capacity = dict.fromkeys({"cpu", "memory", *_list_resources(batch[0])}, PLENTY)
             with suppress(StatusError, ValueError):  # a policy of the manifests may reject the node
                 await self._add_node(name, labels=labels, capacity=capacity, taints=None)
-                self._served.update(pod["metadata"]["uid"] for pod in batch)
+                self._served.update(pod["metadata"]["uid"] for pod in batch if not _is_pinned(pod))
 
     def _spread_labels(self, owner: str, pod: Object, node_name: str) -> dict[str, str]:
         """Returns the labels of a pod's new node. For example, pods that need a zone each take the allowed zones in turn."""
@@ -133,7 +151,10 @@ def _find_rejection(pod: Object) -> str:
     return str(scheduled.get("message", "")) if scheduled.get("status") == "False" else ""
 
 
-def _is_need(message: str) -> bool:
+def _is_need(message: str, source: Object) -> bool:
+    """Returns whether other nodes would remove a rejection. None keep a DaemonSet's pod apart from another on its node."""
+    if _APART.search(message) and _is_pinned(source):
+        return False
     return any(need.search(message) for need in _NEEDS)
 
 
@@ -146,7 +167,7 @@ def _list_needs(pod: Object) -> Iterator[str]:
         yield f"a node with the labels {labels}" if labels else "a node that matches its node affinity"
     if resources := sorted(set(_RESOURCE.findall(rejection))):
         yield f"nodes with more {' and '.join(resources)}"
-    if _APART.search(rejection):
+    if _APART.search(rejection) and not _is_pinned(pod):
         yield "more nodes, to keep pods apart"
     if _ROOM.search(rejection):
         yield "more nodes, for the number of its pods"

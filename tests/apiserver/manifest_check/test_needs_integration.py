@@ -48,6 +48,26 @@ def test_the_other_mistakes_of_such_a_workload_are_found():
     assert output.count('secret "absent" not found') >= len(NEEDS)
 
 
+@pytest.mark.parametrize("need", ["large", "gpu"])
+def test_the_other_mistakes_of_such_a_daemon_set_are_found(need):
+    container = NEEDS[need][1] | {"envFrom": [{"secretRef": {"name": "absent"}}]}
+    code, output = check(workload("agent", {}, container, kind="DaemonSet"))
+    assert code == 1
+    assert 'secret "absent" not found' in output and NEEDS[need][2] in output
+
+
+def test_daemon_sets_with_different_needs_pass():
+    containers = {name: {"resources": {"limits": {f"example.com/{name}": "1"}}} for name in ("a", "b")}
+    code, output = check(*(workload(name, {}, container, kind="DaemonSet") for name, container in containers.items()))
+    assert code == 0 and "more example.com/a" in output and "more example.com/b" in output, output
+
+
+def test_daemon_sets_with_the_same_host_port_stay_a_problem():
+    container = {"ports": [{"containerPort": 80, "hostPort": 80}]}
+    code, output = check(*(workload(name, {}, container, kind="DaemonSet") for name in "ab"))
+    assert code == 1 and "free ports" in output and "more nodes" not in output, output
+
+
 def require_nodes(*expressions):
     term = {"matchExpressions": [dict(zip(("key", "operator", "values"), each, strict=True)) for each in expressions]}
     return {"nodeAffinity": {REQUIRED: {"nodeSelectorTerms": [term]}}}

@@ -5,7 +5,6 @@ a call arrives ──▶ the components react ──▶ the pods follow a late r
 
 from __future__ import annotations
 
-import asyncio
 from contextlib import suppress
 from time import thread_time
 
@@ -14,9 +13,7 @@ from apiserver.testing.local_backend.planes import Planes
 from apiserver.testing.method_marks import Effect, find_effect
 from kvcluster.support.concurrency.loop_thread import Call
 from kvcluster.support.timing import unpatched
-from kvcluster.virtual_time.callees import list_holding_callees
-from kvcluster.virtual_time.loop_records import records_of
-from kvcluster.virtual_time.virtual_clock import MAX_PASSING_BUSY_S, MAX_REST_WAIT_S
+from kvcluster.virtual_time.virtual_clock import MAX_PASSING_BUSY_S
 
 QUIET_TURNS = 40
 """In the caller's own event loop, the components are at rest after this many turns without a write.
@@ -41,7 +38,6 @@ class ClusterCalls:
         self._clock = time.virtual_clock
         self._planes = planes
         self._is_restless = False
-        self._are_webhooks_restless = False
         self._batch_spec = ""
         self._batch_names: set[str] = set()
         self._reads: set[str] = set()  # since the last call that was no read
@@ -49,12 +45,12 @@ class ClusterCalls:
     async def before_call(self, call: Call) -> None:
         clock = self._clock
         if clock is not None and clock.mode == "manual":
-            await self._wait_for_reactions(call)
+            await clock.wait_at_rest(call.is_creator_blocked)
             return
         self._forget_clients()
         if self._continues_batch(call):
             return
-        await self._wait_for_reactions(call)
+        await self.wait_at_rest(waits_for_users=call.is_creator_blocked)
         await self._follow_late_rules()
         if clock is not None and clock.skips_on_demand and self._is_repeated_read(call):
             # The skip precedes the read. After the last read of a loop, nobody waits any more.
@@ -84,38 +80,10 @@ class ClusterCalls:
         if self._clock is not None:
             self._clock.loop.clock_records.parking.has_client_asked = False
 
-    async def _wait_for_reactions(self, call: Call) -> None:
-        """Lets the components react. If they wait for users' code, so does a call that is unlikely to come from that code.
-
-        A webhook may read and write through the test's cluster, but it has no reason to call `wait`.
-        """
-        if self._clock is not None and call.is_creator_blocked:
-            await self._clock.wait_at_rest(waits_for_users=True)
-            return
-        await self.wait_at_rest()
-        if find_effect(call.function) is Effect.WAITS:
-            await self._wait_for_webhooks()
-
-    async def _wait_for_webhooks(self) -> None:
-        """Waits for the calls to webhooks, and for what follows from them. Beside one that hangs, it waits only once.
-
-        A busy controller is no reason to wait, because the test may be waiting for a state in the middle of its reconcile.
-        """
-        records = records_of(asyncio.get_running_loop())
-        if self._clock is not None:
-            if records.webhook_calls and list_holding_callees(self._clock.loop, only_calls=True):
-                await self._clock.wait_at_rest(waits_for_users=True)
-            return
-        deadline_s = unpatched.monotonic() + (0.0 if self._are_webhooks_restless else MAX_REST_WAIT_S)
-        while records.webhook_calls and unpatched.monotonic() < deadline_s:
-            await unpatched.sleep(POLL_S)
-            await self.wait_at_rest()
-        self._are_webhooks_restless = records.webhook_calls > 0
-
-    async def wait_at_rest(self) -> None:
+    async def wait_at_rest(self, *, waits_for_users: bool = False) -> None:
         """Lets the components react, without waiting for a timer. Beside a cluster that never rests, it waits only once."""
         if self._clock is not None:
-            await self._clock.wait_at_rest()
+            await self._clock.wait_at_rest(waits_for_users)
             return
         plane = self._planes.latest
         if plane is None:

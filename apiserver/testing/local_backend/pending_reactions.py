@@ -1,4 +1,4 @@
-"""PendingReactions: what the processes of `run` and `run_operator` have yet to do about a change.
+"""PendingReactions: what webhooks, and the processes of `run` and `run_operator`, have yet to do about a change.
 
 A wait that is true when it begins may see a status from before the test's last action. So it asks here, and then looks again.
 """
@@ -25,12 +25,13 @@ POLL_S = 0.01
 
 
 class PendingReactions:
-    """The reactions of the processes of one cluster. `wait_at_rest` lets the cluster's own components react."""
+    """The reactions of the webhooks and processes of one cluster. `wait_at_rest` lets the cluster's own components react."""
 
     def __init__(self, time: ClusterTime, planes: Planes, wait_at_rest: Callable[[], Awaitable[None]]) -> None:
         self._time = time
         self._planes = planes
         self._wait_at_rest = wait_at_rest
+        self._are_webhooks_restless = False  # whether they have outlasted a wait, and have been busy ever since
 
     async def wait(self) -> bool:
         """Waits for the pending reactions, for at most MAX_WAIT_S. Returns whether there were any."""
@@ -38,7 +39,7 @@ class PendingReactions:
         if not quiet_s:
             return False
         reacting = [process for process in self._list_unblocked() if self._is_pending(process)]
-        if not reacting and not self._is_starting():
+        if not reacting and not self._is_starting() and not self._is_webhook_pending():
             return False
 
         # A reaction may have several requests, so one that has begun lasts until its process is quiet.
@@ -50,9 +51,18 @@ class PendingReactions:
                     self._is_pending(process) or (process in reacting and process.since_write_s < quiet_s)
                     for process in self._list_unblocked()
                 ):
-                    break
+                    await self._wait_at_rest()  # a controller may go on from one webhook to the next
+                    if not self._is_webhook_pending():
+                        return True
+            self._are_webhooks_restless = records_of(asyncio.get_running_loop()).webhook_calls > 0
             await self._wait_at_rest()
         return True
+
+    def _is_webhook_pending(self) -> bool:
+        if not records_of(asyncio.get_running_loop()).webhook_calls:
+            self._are_webhooks_restless = False
+            return False
+        return not self._are_webhooks_restless
 
     def _list_unblocked(self) -> list[ClientActivity]:
         """Returns the processes that have got a change lately, except those for which a fault holds a request."""

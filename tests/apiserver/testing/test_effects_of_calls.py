@@ -149,8 +149,7 @@ async def serving_async_webhook(kube, cert_dir, on_review):
 @pytest.mark.integration
 @pytest.mark.parametrize("clock", [*CLOCKS, None])
 async def test_that_holds_for_an_asynchronous_wait_and_a_webhook_that_calls_the_cluster(clock, monkeypatch, tmp_path):
-    monkeypatch.setattr("kvcluster.virtual_time.virtual_clock.MAX_REST_WAIT_S", WAIT_S)
-    monkeypatch.setattr("apiserver.testing.local_backend.calls.MAX_REST_WAIT_S", WAIT_S)
+    monkeypatch.setattr("apiserver.testing.local_backend.pending_reactions.MAX_WAIT_S", WAIT_S)
 
     async def on_review():
         await kube.get("deployment/web")
@@ -183,11 +182,38 @@ async def test_asynchronous_waits_return_beside_a_webhook_that_hangs(clock, tmp_
         await kube.wait("deployment/web", "Available", timeout_s=WAIT_S)
 
 
+@pytest.mark.integration
+@pytest.mark.parametrize("clock", [*CLOCKS, None])
+async def test_a_wait_that_is_not_yet_true_watches_while_a_webhook_is_being_called(clock, monkeypatch, tmp_path):
+    monkeypatch.setattr("apiserver.testing.local_backend.pending_reactions.MAX_WAIT_S", 2 * WAIT_S)
+    is_called, has_looked, is_released = asyncio.Event(), asyncio.Event(), asyncio.Event()
+    loop = asyncio.get_running_loop()
+
+    async def on_review():
+        is_called.set()
+        await is_released.wait()
+
+    def is_first_step(config_map):
+        loop.call_soon_threadsafe(has_looked.set)
+        return config_map["data"] == {"step": "1"}
+
+    async with open_async_cluster(clock) as kube, serving_async_webhook(kube, tmp_path, on_review):
+        await kube.create({"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "c"}, "data": {"step": "0"}})
+        await kube.create(WEB)
+        await is_called.wait()
+        waiting = asyncio.ensure_future(kube.wait("configmap/c", is_first_step, timeout_s=WAIT_S))
+        await has_looked.wait()
+        await kube.patch("configmap/c", {"data": {"step": "1"}})
+        await waiting
+        assert not [event for event in await kube.list("events") if event["reason"] == "FailedCreate"]
+        is_released.set()
+
+
 @pytest.mark.parametrize("clock", [*CLOCKS, None])
 async def test_an_asynchronous_wait_sees_a_state_in_the_middle_of_a_reconcile(clock, monkeypatch):
     # With these limits, a wait that lets the reconcile end first cannot return in time.
     monkeypatch.setattr("kvcluster.virtual_time.virtual_clock.MAX_REST_WAIT_S", 2 * WAIT_S)
-    monkeypatch.setattr("apiserver.testing.local_backend.calls.MAX_REST_WAIT_S", 2 * WAIT_S)
+    monkeypatch.setattr("apiserver.testing.local_backend.pending_reactions.MAX_WAIT_S", 2 * WAIT_S)
     monkeypatch.setattr("kvcluster.virtual_time.holds.MAX_HOLD_S", 2 * WAIT_S)
 
     class Provisioner(ObjectController):

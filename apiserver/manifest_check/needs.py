@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Awaitable, Callable, Iterable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from contextlib import suppress
 from itertools import batched
 from typing import Any
@@ -151,7 +151,7 @@ def _find_rejection(pod: Object) -> str:
     return str(scheduled.get("message", "")) if scheduled.get("status") == "False" else ""
 
 
-def _is_need(message: str, source: Object) -> bool:
+def _is_need(message: str, source: Mapping[str, Any]) -> bool:
     """Returns whether other nodes would remove a rejection. None keep a DaemonSet's pod apart from another on its node."""
     if _APART.search(message) and _is_pinned(source):
         return False
@@ -177,12 +177,12 @@ def _list_owners(obj: Object) -> Iterator[str]:
     return (owner["uid"] for owner in obj["metadata"].get("ownerReferences") or ())
 
 
-def _list_node_terms(pod: Object) -> list[Object]:
+def _list_node_terms(pod: Mapping[str, Any]) -> list[Object]:
     affinity = (pod["spec"].get("affinity") or {}).get("nodeAffinity") or {}
     return (affinity.get(_REQUIRED) or {}).get("nodeSelectorTerms") or []
 
 
-def _is_pinned(pod: Object) -> bool:
+def _is_pinned(pod: Mapping[str, Any]) -> bool:
     """Returns whether a pod names its node, as that of a DaemonSet does."""
     return any(term.get("matchFields") for term in _list_node_terms(pod))
 

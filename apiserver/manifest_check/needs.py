@@ -43,8 +43,7 @@ class Needs:
     def __init__(self, client: Client, add_node: AddNode) -> None:
         self._client = client
         self._add_node = add_node
-        self._added_nodes = 0
-        self._added_labels: list[tuple[str, dict[str, str]]] = []  # of each node, after the UID of its workload
+        self._added_nodes: list[tuple[str, dict[str, str]]] = []  # the UID of each node's workload, and its labels
         self._seen: set[str] = set()  # the UIDs of pods
         self._served: set[str] = set()  # those that have got a node of their own
         self._needs: defaultdict[str, dict[str, None]] = defaultdict(dict)  # by the UID of each pod and of its owners
@@ -55,7 +54,7 @@ class Needs:
         return f"it needs {', and '.join(needs)}" if needs else ""
 
     async def leave_out(self, problems: Iterable[Problem]) -> list[Problem]:
-        """Returns the problems that are no needs. A need must not hide what is wrong with a pod that has found a node."""
+        """Returns the problems that are not just needs. A need must not hide what is wrong with a pod that has found a node."""
         kept = []
         for problem in problems:
             if not self._explains(problem):
@@ -104,7 +103,7 @@ class Needs:
             self._seen.update(pod["metadata"]["uid"] for pod in pending)
             # The pods of a DaemonSet cannot move. It gets one node, so that one more pod of it runs there.
             movable = [pod for pod in pending if not _is_pinned(pod)]
-            has_node = any(uid == owner for uid, _ in self._added_labels)
+            has_node = any(uid == owner for uid, _ in self._added_nodes)
             await self._add_nodes(owner, movable if movable or has_node else pending[:1])
 
     async def _add_nodes(self, owner: str, pods: list[Object]) -> None:
@@ -112,12 +111,11 @@ class Needs:
         if not pods:
             return
         for batch in batched(pods, 1 if _must_be_apart(pods[0]) else PODS_PER_NODE, strict=False):
-            if self._added_nodes == MAX_ADDED_NODES:
+            if len(self._added_nodes) == MAX_ADDED_NODES:
                 return
-            self._added_nodes += 1
-            name = f"added-{self._added_nodes}"
+            name = f"added-{len(self._added_nodes) + 1}"
             labels = self._spread_labels(owner, batch[0], name)
-            self._added_labels.append((owner, labels))
+            self._added_nodes.append((owner, labels))
             capacity = dict.fromkeys({"cpu", "memory", *_list_resources(batch[0])}, PLENTY)
             with suppress(StatusError, ValueError):  # a policy of the manifests may reject the node
                 await self._add_node(name, labels=labels, capacity=capacity, taints=None)
@@ -127,8 +125,8 @@ class Needs:
         """Returns the labels of a pod's new node. For example, pods that need a zone each take the allowed zones in turn."""
         labels, allowed = _choose_labels(pod), _find_allowed_values(pod)
         for key in _list_topology_keys(pod):
-            of_owner = Counter(added.get(key) for uid, added in self._added_labels if uid == owner)
-            of_all = Counter(added.get(key) for _, added in self._added_labels)
+            of_owner = Counter(added.get(key) for uid, added in self._added_nodes if uid == owner)
+            of_all = Counter(added.get(key) for _, added in self._added_nodes)
             values = allowed.get(key) or [labels.get(key, node_name)]
             labels[key] = min(values, key=lambda value: (of_owner[value], of_all[value]))  # noqa: B023 - called at once
         return labels
@@ -152,7 +150,10 @@ def _find_rejection(pod: Object) -> str:
 
 
 def _is_need(message: str, source: Mapping[str, Any]) -> bool:
-    """Returns whether other nodes would remove a rejection. None keep a DaemonSet's pod apart from another on its node."""
+    """Returns whether other nodes would remove a rejection.
+
+    A DaemonSet has a pod on every node. So more nodes do not resolve its conflict with another pod, such as one over a hostPort.
+    """
     if _APART.search(message) and _is_pinned(source):
         return False
     return any(need.search(message) for need in _NEEDS)

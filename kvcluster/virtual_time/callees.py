@@ -113,7 +113,7 @@ def changing_process(description: str, *, is_waiting: Callable[[], bool] = lambd
 
 @contextmanager
 def calling_webhook() -> Iterator[None]:
-    """Counts the block as a call to a webhook, after which a test's wait that is true at its beginning is checked again."""
+    """Counts the block as a call to a webhook. A test's wait that is true at once is checked again after such a call."""
     records = records_of(asyncio.get_running_loop())
     records.webhook_calls += 1
     try:

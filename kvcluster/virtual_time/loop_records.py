@@ -19,7 +19,9 @@ from kvcluster.virtual_time.reactions import ReactionWaits
 
 @dataclass(slots=True)
 class LoopRecords:
-    """The records of one event loop. Without a virtual clock, only the last three have an effect.
+    """The records of one event loop.
+
+    Without a virtual clock, only `process_changes`, `explanations` and `webhook_calls` have an effect.
 
     Attributes:
         holds: The calls into users' code that are in progress. Use `find_holds` to add one.

@@ -535,7 +535,7 @@ async def test_no_line_is_lost_when_the_log_is_rotated(pods):
     log = pods.directory / "web/c/0.log"
     for number in range(5):
         await attached.write(f"{number}\n".encode())
-        assert await attached.stdout.readline() == f"{number}\n".encode()
+        await pods.ready(container, f"F {number}")
         log.rename(pods.directory / f"old-{number}")
         await pods.runtime.reopen_log(container)
     rotated = [(pods.directory / f"old-{number}").read_text() for number in range(5)]
@@ -606,15 +606,30 @@ async def test_a_command_is_killed_with_its_container(pods, shares_pid_namespace
     await attached.close()
 
 
+BEATS = "while :; do echo beat >&2; sleep 0.05; done & "
+"""The start of a script that writes to stderr as long as it runs."""
+
+
+async def attach_to_beats(pods, container: str):
+    """Attaches to a script that starts with `BEATS`, and returns when its output is connected.
+
+    containerd connects stdin first, then stdout, and then stderr. A response to earlier input is lost. If the input even ends
+    before that, the attachment stays open until the container exits.
+    """
+    attached = await pods.runtime.attach(container)
+    assert await (attached.stderr or attached.stdout).readline()
+    return attached
+
+
 async def test_attach_connects_to_the_streams_of_a_container(pods):
     await pods.open()
-    container = await pods.start("cat", stdin=True, stdin_once=True)
-    attached = await pods.runtime.attach(container)
+    container = await pods.start("sh", "-c", BEATS + "cat", stdin=True, stdin_once=True)
+    attached = await attach_to_beats(pods, container)
     await attached.write(b"hello\n")
     assert await attached.stdout.readline() == b"hello\n"
     await attached.close()
     assert (await pods.end(container)).exit_code == 0
-    assert pods.log() == ["stdout F hello"]
+    assert [line for line in pods.log() if line.startswith("stdout")] == ["stdout F hello"]
 
 
 @pytest.mark.parametrize("tty", [False, True], ids=["pipe", "terminal"])
@@ -635,10 +650,10 @@ async def test_input_arrives_although_the_client_detaches_at_once(pods, tty):
 @pytest.mark.parametrize("tty", [False, True], ids=["pipe", "terminal"])
 async def test_an_attachment_ends_with_its_input_while_the_container_runs_on(pods, tty):
     await pods.open()
-    script = "while read line; do echo heard $line; done"
+    script = BEATS + "while read line; do echo heard $line; done"
     container = await pods.start("sh", "-c", script, stdin=True, tty=tty, stdin_once=tty)
     for word in ("first", "second"):
-        attached = await pods.runtime.attach(container)
+        attached = await attach_to_beats(pods, container)
         await attached.write(f"{word}\n".encode())
         attached.close_stdin()
         async with asyncio.timeout(WAIT_S):
@@ -652,9 +667,9 @@ async def test_with_stdin_once_an_attachment_gets_the_output_after_the_end_of_it
     """`kubectl run -i` depends on this. It reads the exit code from the status of the pod."""
     await pods.open()
     # It exits only after its output was read, because containerd 1.6 may drop what a container writes just before its exit.
-    script = "trap 'exit 7' TERM; cat; echo late; sleep 1000 & wait"
+    script = BEATS + "trap 'exit 7' TERM; cat; echo late; wait"
     container = await pods.start("sh", "-c", script, stdin=True, stdin_once=True)
-    attached = await pods.runtime.attach(container)
+    attached = await attach_to_beats(pods, container)
     await attached.write(b"early\n")
     attached.close_stdin()
     assert await attached.stdout.readexactly(11) == b"early\nlate\n"

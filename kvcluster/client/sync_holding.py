@@ -186,12 +186,29 @@ class SyncHolding[SyncHeld]:
     def __exit__(
         self, exc_type: type[BaseException] | None, exc: BaseException | None, traceback: TracebackType | None
     ) -> None:
+        ending: list[tuple[object, Opened]] = []
+        try:
+            self._exit(exc, ending)
+        except BaseException as error:
+            # If Ctrl-C came before the client's thread got the call, that thread would renew the lease forever.
+            if not ending:
+                self._exit(error, ending)
+            raise
+
+    def _exit(self, exc: BaseException | None, ending: list[tuple[object, Opened]]) -> None:
+        """Ends the caller's block, and appends it to `ending`. It does nothing if that list already has a block."""
         holder = _holder.get(None)
+
+        async def end() -> None:
+            if not ending:
+                ending.append(choose_exiting(self._entered, holder))
+                await self._end(ending[0], exc)
+
         if self._thread.is_current:  # the garbage collector is closing a generator that was dropped inside the block
             self._thread.submit(lambda: self._end(self._entered[0], exc))
             return
         try:
-            self._run(lambda: self._end(choose_exiting(self._entered, holder), exc))
+            self._run(end)
         except ClientClosedError as cause:
             if exc is None:
                 raise LeaseLost(f"the lease was not kept alive until the end of the block: {cause}") from cause

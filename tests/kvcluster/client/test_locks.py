@@ -5,8 +5,10 @@ from __future__ import annotations
 import asyncio
 import contextvars
 import gc
+import itertools
 import shutil
 import signal
+import sys
 import threading
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -810,6 +812,31 @@ def test_ctrl_c_leaves_no_key_although_the_client_closes_next(etcd_url: str, key
                 press_ctrl_c_at_next("get")
         assert [kv.key for kv in other.range(prefix=key("taken")).kvs] == [taken.key]
         assert not other.range(prefix=key("free"))
+
+
+def test_ctrl_c_at_any_step_of_leaving_a_block_frees_its_lock(etcd_url: str, key: Key):
+    def press_ctrl_c_in_call(number: int) -> None:
+        """Python handles signals at the start of a function. Call 0 is `__exit__`, at whose start no code can catch one."""
+        calls = itertools.count()
+
+        def interrupt(frame: Any, event: str, argument: Any) -> None:
+            if event == "call" and frame.f_globals["__name__"].startswith("kvcluster.") and next(calls) == number:
+                raise KeyboardInterrupt
+
+        sys.setprofile(interrupt)
+
+    with sync.connect(etcd_url) as client:
+        for number in itertools.count(1):
+            try:
+                with client.lock(key("lock"), ttl_s=600):
+                    press_ctrl_c_in_call(number)
+            except KeyboardInterrupt:
+                assert not client.range(prefix=key("lock")), f"after Ctrl-C in call {number}"
+            else:
+                break
+            finally:
+                sys.setprofile(None)
+    assert number > 3
 
 
 def test_a_generator_that_is_collected_in_the_clients_thread_frees_its_lock(etcd_url: str, key: Key):

@@ -47,8 +47,7 @@ def apply_lease_revoke(state: State, request: pb.LeaseRevokeRequest, needs_respo
 def _revoke_in_steps(state: State, lease: Lease) -> Steps[Applied]:
     txn = state.store.begin()
     for keys in batched(lease.keys, txn.view.step_records, strict=False):
-        for key in keys:
-            txn.delete_range(key)
+        txn.delete_sorted(keys)
         yield RECORD_COST * len(keys)
     yield from commit(state, txn)
     # In the same step as the commit, so that no client finds the lease gone while its keys exist.

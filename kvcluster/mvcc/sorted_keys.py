@@ -107,6 +107,23 @@ class SortedKeys[Value]:
             else:
                 number += 1
 
+    def pop_sorted(self, keys: list[bytes]) -> list[Value]:
+        """Removes keys that are in order, and in the set. Returns their values."""
+        values: list[Value] = []
+        while (done := len(values)) < len(keys):
+            number, start = self._rank(keys[done])
+            block = self._blocks[number]
+            assert block[start] == keys[done]
+            stop = min(len(block), start + len(keys) - done)
+            if block[stop - 1] != keys[done + stop - start - 1]:  # other keys lie between them
+                stop = start + 1
+            values += self._values[number][start:stop]
+            del block[start:stop], self._values[number][start:stop]
+            if number and not block:
+                del self._bounds[number], self._blocks[number], self._values[number]
+        self._count -= len(keys)
+        return values
+
     def between(self, key: bytes, end: bytes | None, limit: int) -> list[Value]:
         """Returns the values of the first `limit` keys of a range."""
         number = bisect_right(self._bounds, key) - 1

@@ -17,7 +17,7 @@ Upstream: server/storage/mvcc/kvstore_txn.go.
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 
 from kvcluster.mvcc.index import KeyIndex, end_of
 from kvcluster.mvcc.records import DELETE, Event, KeyValue
@@ -74,7 +74,16 @@ class Txn:
             if not self.is_large:
                 self._events.append(event)
             return [event.prev]
-        tombstones, prevs = self._index.delete_run(key, end_of(key, range_end), limit, self.view.revision)
+        return self._add_deletions(*self._index.delete_run(key, end_of(key, range_end), limit, self.view.revision))
+
+    def delete_sorted(self, keys: Iterable[bytes]) -> list[KeyValue]:
+        """Deletes those of the sorted, distinct keys that are live. Returns the deleted pairs in key order."""
+        if not self._open:
+            raise RuntimeError("the transaction ended")
+        return self._add_deletions(*self._index.delete_sorted(keys, self.view.revision))
+
+    def _add_deletions(self, tombstones: list[KeyValue], prevs: list[KeyValue]) -> list[KeyValue]:
+        """Records the deletion of `prevs`, and returns them."""
         if tombstones:
             self._add_records(tombstones)
         if not self.is_large:

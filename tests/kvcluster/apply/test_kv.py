@@ -90,6 +90,21 @@ def test_revoke_deletes_the_keys_in_order_in_one_revision(machine: Any) -> None:
     assert isinstance(machine.apply(ops.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=1)).error, LeaseNotFoundError)
 
 
+@pytest.mark.parametrize("kept_every", [2, 700], ids=["scattered keys", "long runs"])
+def test_a_revocation_of_many_keys_keeps_their_neighbors_and_their_past(machine: Any, kept_every: int) -> None:
+    grant(machine, 1)
+    keys = [b"%04d" % number for number in range(1500)]
+    kept = keys[::kept_every]
+    for key in keys:
+        put(machine, key, lease=1)
+    for key in kept:
+        put(machine, key)
+    revision = machine.apply(ops.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=1)).revision
+    assert [kv.key for kv in machine.store.range(b"0", b"9").kvs] == kept
+    assert [kv.key for kv in machine.store.range(b"0", b"9", revision=revision - 1).kvs] == keys
+    machine.store.check_invariants()
+
+
 def test_revoking_a_lease_without_keys_creates_no_revision(machine: Any) -> None:
     grant(machine, 1)
     assert machine.apply(ops.LEASE_REVOKE, pb.LeaseRevokeRequest(ID=1)).revision == 1

@@ -57,7 +57,7 @@ def test_sorted_keys_behave_like_a_sorted_list(block_keys: int) -> None:
         in_range = [other for other in sorted(model) if key <= other and (end is None or other < end)]
         assert keys.between(key, end, limit) == in_range[:limit]
         assert keys.count_between(key, end) == len(in_range)
-        action = random.choice(["add many", "remove many", "toggle"])
+        action = random.choice(["add many", "remove many", "pop many", "toggle"])
         if action == "add many":
             new = set(random.sample(candidates, limit)) - model
             keys.add_sorted(sorted(new), sorted(new))
@@ -65,6 +65,11 @@ def test_sorted_keys_behave_like_a_sorted_list(block_keys: int) -> None:
         elif action == "remove many":
             keys.remove_run(key, len(in_range[:limit]))
             model -= set(in_range[:limit])
+        elif action == "pop many":
+            share = random.choice([0.3, 0.9, 1])
+            chosen = [other for other in in_range[:limit] if random.random() < share]
+            assert keys.pop_sorted(chosen) == chosen
+            model -= set(chosen)
         elif key in model:
             keys.remove(key)
             model.remove(key)

@@ -142,7 +142,6 @@ class Volumes:
         self._groups: dict[str, int] = {}  # the fsGroup of the emptyDir volumes that have got it, by name
         self._read_only: set[str] = set()  # the volumes whose PVC the pod uses read-only
         self._contents: dict[str, _Content] = {}  # of the volumes whose files come from objects, by name
-        self._readers: dict[str, set[_Reader]] = {}  # who has a directory of their own, by the name of the volume
         self._uid = ""
 
     def __contains__(self, name: str) -> bool:
@@ -228,7 +227,6 @@ class Volumes:
         """
         path = str(self.paths[name])
         if reader is not None and name in self.updated:
-            self._readers.setdefault(name, set()).add(reader)
             path = str(self._write_for(name, reader))
         if name in self.images:
             return path, await self._runtime.mount_image(self.images[name], path, sub_path)
@@ -322,19 +320,20 @@ class Volumes:
         if self._runtime.uses_sandbox:  # The owner stands for root, who can read every file.
             files = {key: file._replace(mode=file.mode | stat.S_IRUSR) for key, file in files.items()}
         write_files(path, files)
-        for reader in self._readers.get(name, ()):
-            write_files(self._locate_for(name, reader), _restrict_files(content, reader))
+        # The directories are found on disk, because containers keep them when the kubelet restarts.
+        for copy in self._directory.glob(f"{name}@*"):
+            write_files(copy, _restrict_files(content, is_in_group=copy.suffix == ".1"))
         self._contents[name] = content
         self.writes += 1
 
     def _write_for(self, name: str, reader: _Reader) -> Path:
-        path = self._locate_for(name, reader)
+        """Returns the directory with the reader's copy of a volume, and creates it if it is missing."""
+        content = self._contents[name]
+        is_in_group = content.group in reader.groups
+        path = self._directory / f"{name}@{reader.user}.{int(is_in_group)}"
         if not path.exists():
-            write_files(path, _restrict_files(self._contents[name], reader))
+            write_files(path, _restrict_files(content, is_in_group=is_in_group))
         return path
-
-    def _locate_for(self, name: str, reader: _Reader) -> Path:
-        return self._directory / f"{name}@{reader.user}.{int(self._contents[name].group in reader.groups)}"
 
     async def _set_up_pvc(self, pod: api.Pod, volume: api.Volume) -> None:
         """Finds the directory of the PersistentVolume that is bound to the PVC."""
@@ -386,13 +385,13 @@ def _list_owned_files(volume: api.Volume) -> set[str]:
     return owned
 
 
-def _restrict_files(content: _Content, reader: _Reader) -> Files:
-    """Returns the files with the modes that let their owner read and execute just what the reader could on a kubelet."""
+def _restrict_files(content: _Content, *, is_in_group: bool) -> Files:
+    """Returns the files with the modes that let their owner read and execute just what a user could on a kubelet."""
     restricted = {}
     for name, file in content.files.items():
         if name in content.owned:
             access = file.mode | stat.S_IRUSR
-        elif content.group in reader.groups:
+        elif is_in_group:
             access = file.mode << 3
         else:
             access = file.mode << 6

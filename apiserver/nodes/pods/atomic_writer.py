@@ -72,5 +72,5 @@ def _sync_symlinks(directory: Path, names: set[str]) -> None:
         if entry.is_symlink() and not entry.name.startswith("..") and entry.name not in names:
             entry.unlink()
     for name in sorted(names):
-        if not (directory / name).is_symlink():
+        if not os.path.lexists(directory / name):  # it may also be the mount point of another volume
             (directory / name).symlink_to(f"{DATA}/{name}")

@@ -35,6 +35,13 @@ def test_all_files_of_a_volume_change_at_once(tmp_path: Path):
     assert (opened != (directory / "..data").resolve(), opened.exists()) == (True, False)
 
 
+def test_a_mount_point_with_the_name_of_a_new_file_hides_no_other_file(tmp_path: Path):
+    (tmp_path / "a").mkdir()
+    write_files(tmp_path, {"a": File(b"1"), "b": File(b"2")})
+    assert (tmp_path / "a").is_dir()
+    assert (tmp_path / "b").read_bytes() == b"2"
+
+
 def test_if_the_disk_is_full_the_old_files_stay(tmp_path: Path, monkeypatch):
     write_files(tmp_path, {"a": File(b"1")})
 
@@ -93,6 +100,26 @@ async def test_a_config_map_volume_is_updated_with_its_config_map(api, client, r
     assert (contents(found["/config"]), found["/part"].read_text()) == ({"mode": "fast"}, "fast")
     await client.patch("configmaps", "settings", {"data": {"mode": "slow", "more": "1"}}, "default")
     await eventually(lambda: contents(found["/config"]) == {"mode": "slow", "more": "1"})
+
+
+@pytest.mark.parametrize("user", [0, 1000])
+async def test_a_volume_is_still_updated_after_a_restart_of_the_kubelet(
+    api, client, runtime, start_kubelet, eventually, user
+):
+    runtime.uses_sandbox = True  # a user other than root then gets a copy of the files
+    await client.create("configmaps", {"metadata": {"name": "settings"}, "data": {"mode": "fast"}}, "default")
+    await start_kubelet()
+    spec = volumes({"name": "config", "configMap": {"name": "settings"}})
+    await client.create("pods", bound_pod(securityContext={"runAsUser": user}, **spec))
+    await eventually(lambda: "running" in state_of(api))
+    directory = mounted(runtime)["/config"]
+
+    await start_kubelet.end()
+    await client.patch("configmaps", "settings", {"data": {"mode": "slow"}}, "default")
+    await start_kubelet()
+    await eventually(lambda: contents(directory) == {"mode": "slow"})
+    await client.patch("configmaps", "settings", {"data": {"mode": "off"}}, "default")
+    await eventually(lambda: contents(directory) == {"mode": "off"})
 
 
 @pytest.mark.parametrize("deletions", [["configmaps"], ["pods", "configmaps"], ["configmaps", "pods"]], ids=str)

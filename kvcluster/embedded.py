@@ -709,12 +709,6 @@ class EmbeddedWatcher(Watcher):
             self._host.wake()
             self._send_progress()
 
-    def _can_report_progress(self) -> bool:
-        subscription, member = self._subscription, self.member
-        if subscription is None or member is None or member.is_storage_stalled:
-            return False
-        return member.hub.is_synced(subscription) and not self._queue.is_full
-
     def _send_progress(self) -> None:
         """Sends a requested progress notification now, or as soon as the watcher has caught up."""
         if self._timer is not None:
@@ -722,9 +716,8 @@ class EmbeddedWatcher(Watcher):
             self._timer = None
         if self._queue.is_finished or not self._wants_progress:
             return
-        if self._can_report_progress():
-            self._wants_progress = False
-            self._put_progress()
+        self._report_progress(is_requested=True)
+        if not self._wants_progress:
             return
         self._timer = asyncio.get_running_loop().call_later(PROGRESS_RETRY_S, self._send_progress)
         subscription, host = self._subscription, self._host
@@ -734,15 +727,25 @@ class EmbeddedWatcher(Watcher):
             host.member.deferred_calls.append(self._send_progress)  # runs after the hub's next step through the history
             host.wake()
 
-    def _put_progress(self) -> None:
-        assert self.member is not None
-        revision = self.member.hub.revision
-        self._queue.put(([], revision), 1)
-        self._next_revision = max(self._next_revision, revision + 1)
+    def _report_progress(self, *, is_requested: bool) -> None:
+        """Queues a notification behind the events that were published so far, unless the watcher is behind then."""
+        subscription, member = self._subscription, self.member
+        if subscription is None or member is None or member.is_storage_stalled:
+            return
+
+        def report(revision: int) -> None:
+            if self._queue.is_full or not member.hub.has_reached(subscription, revision):
+                return
+            if is_requested:
+                self._wants_progress = False
+            self._queue.put(([], revision), 1)
+            self._next_revision = max(self._next_revision, revision + 1)
+
+        member.hub.after_delivery(report)
 
     def _notify(self, interval_s: float) -> None:
-        if not self._has_received and self._can_report_progress():
-            self._put_progress()
+        if not self._has_received:
+            self._report_progress(is_requested=False)
         self._has_received = False
         self.start_progress_notifications(interval_s)
 

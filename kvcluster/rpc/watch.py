@@ -16,7 +16,7 @@ through the gateway. On gRPC, the revisions of a turn share a response, which is
 A progress notification is a response without events: everything up to its revision has been delivered. It goes through the same
 buffer as the events, so it cannot overtake them. A progress request is ignored while a watcher is unsynced, as in etcd. But
 etcd's watchers stay synced during a large revision, so a request waits for the watchers that the hub holds at one.
-It also waits while the hub lags.
+If the hub lags, a notification waits for the events that were published before it, and has the revision that they have reached.
 
 Work that visits many watchers, other than delivering events, is a *chore*. All chores share the budget of a turn.
 
@@ -268,6 +268,10 @@ class ServerWatchStream:
         """The chunks of the catch-ups that have filled the buffer. They count in the hub's `unsent` until it drains."""
         self._is_gateway = GATEWAY_METADATA_KEY in call.metadata
         self._is_resuming = self._is_notifying = self._awaits_hub = False
+        self._requested_revision = 0
+        """The hub's revision at the last progress request."""
+        self._newest_revision = 0
+        """The highest revision that a watcher has reached. A progress notification below it would make the client go back."""
         self._unread_responses = 0
         self._is_closed = False
         self.requires_leader = requires_leader(call)
@@ -344,6 +348,7 @@ class ServerWatchStream:
             self._progress_watchers[watcher] = None
         if start_revision > self._hub.revision:
             self._early_watchers[watcher] = None
+        self._newest_revision = self._hub.revision
         self._respond(watcher.id_bytes + _CREATED)
 
     def _reject(self, reason: str) -> None:
@@ -378,32 +383,35 @@ class ServerWatchStream:
 
         If a large revision is the reason why not, the service calls this again with each tick. Otherwise clients retry.
         """
+        self._requested_revision = self._hub.revision
+        if not self._awaits_hub:
+            self._awaits_hub = True
+            self._hub.after_delivery(self._on_delivered)
+
+    def _on_delivered(self, revision: int) -> None:
+        self._awaits_hub = False
+        if revision >= self._newest_revision:
+            self._send_progress(revision)
+        # While the hub lagged, a watcher may have been created or have caught up, or another request may have arrived.
+        if revision < max(self._newest_revision, self._requested_revision):
+            self.respond_to_progress_request()
+
+    def _send_progress(self, revision: int) -> None:
         waiting_streams = self._service.progress_requests
         has_waited = self in waiting_streams
         waiting_streams.pop(self, None)
-        if self._hub.is_lagging:
-            if not self._awaits_hub:
-                self._awaits_hub = True
-                self._service.start_chore(self._respond_after_lag())
-            return
         if not self._watchers or self._compacted_count:
             return  # in etcd, a compacted watcher counts as unsynced until the client cancels it
         while self._early_watchers:
             watcher = self._early_watchers.popitem()[0]
-            if watcher.subscription is not None and watcher.subscription.start_revision > self._hub.revision:
+            if watcher.subscription is not None and watcher.subscription.start_revision > revision:
                 self._early_watchers[watcher] = None
                 return
         if behind := self._hub.find_behind(self):
             if all(subscription.hold is not None for subscription in behind):
                 waiting_streams[self] = None
         elif has_waited or self._call.buffered_bytes <= HIGH_WATER_BYTES:
-            self._call.send(self._member.header(self._hub.revision), _id_bytes(FAILED_ID))
-
-    def _respond_after_lag(self) -> Chore:
-        while self._hub.is_lagging:
-            yield 1
-        self._awaits_hub = False
-        self.respond_to_progress_request()
+            self._call.send(self._member.header(revision), _id_bytes(FAILED_ID))
 
     def notify_progress(self) -> None:
         """Sends the periodic notification to watchers that requested it and have received nothing since the last one."""
@@ -412,19 +420,22 @@ class ServerWatchStream:
             self._service.start_chore(self._notify())
 
     def _notify(self) -> Chore:
-        watchers = list(self._progress_watchers)
-        for start in range(0, len(watchers), STEP_WATCHERS):
-            while self._hub.is_lagging:
-                yield 1
-            if self._call.buffered_bytes > HIGH_WATER_BYTES:
-                break
-            header = self._member.header(self._hub.revision)
-            step = watchers[start : start + STEP_WATCHERS]
-            for watcher in step:
-                if not watcher.has_received and watcher.subscription and self._hub.is_synced(watcher.subscription):
-                    self._call.send(header, watcher.id_bytes)
-                watcher.has_received = False
+        for step in batched(list(self._progress_watchers), STEP_WATCHERS, strict=False):
+            self._hub.after_delivery(partial(self._notify_watchers, step), len(step))
             yield len(step)
+        self._hub.after_delivery(self._end_notifying)
+
+    def _notify_watchers(self, watchers: Iterable[StreamWatcher], revision: int) -> None:
+        if self._is_closed or self._call.buffered_bytes > HIGH_WATER_BYTES:
+            return
+        header = self._member.header(revision)
+        for watcher in watchers:
+            subscription = watcher.subscription
+            if not watcher.has_received and subscription and self._hub.has_reached(subscription, revision):
+                self._call.send(header, watcher.id_bytes)
+            watcher.has_received = False
+
+    def _end_notifying(self, revision: int) -> None:
         self._is_notifying = False
 
     def cancel_for_deleted_users(self) -> Chore:
@@ -462,6 +473,8 @@ class ServerWatchStream:
             return False
         watcher: StreamWatcher = subscription.tag
         watcher.has_received = True
+        if revision > self._newest_revision:  # noqa: PLR1730 - `max` would be a call for each delivery
+            self._newest_revision = revision
         try:
             if isinstance(events, tuple):
                 self._send_events(watcher, subscription.catch_up_revision or revision, events)

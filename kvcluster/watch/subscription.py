@@ -69,7 +69,7 @@ class Hold:
         self.view = view
         self.end_tick = end_tick
         self.subscriptions: dict[Subscription, None] = {}
-        self.is_filling = False
+        self.is_filling = True
 
 
 class Subscription:

@@ -79,7 +79,7 @@ class SimulatedWatcher:
     def _read_progress(self) -> None:
         if self._member is not None and self._subscription is not None:
             hub = self._member.hub
-            if hub.is_synced(self._subscription):
+            if not hub.is_lagging and hub.has_reached(self._subscription, hub.revision):
                 self._advance_to(hub.revision)
 
     def _advance_to(self, revision: int) -> None:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -144,6 +145,24 @@ async def test_progress_follows_the_history_without_a_timer(
             count -= len(batch.events)
     assert (count, batch.revision) == (0, last.revision)
     await watcher.close()
+
+
+async def test_progress_is_reported_while_writes_outpace_their_many_watchers(cluster: AsyncCluster):
+    client = cluster.client()
+    quiet = await client.watch(b"quiet")
+    hub = cluster.inspect_member(0).hub
+    receiver = SimpleNamespace(deliver=lambda *_: True)
+    for _ in range(40_000):
+        hub.subscribe(b"busy", receiver=receiver)
+
+    requested = await client.put(b"busy", b"")
+    await quiet.request_progress()
+    progress = asyncio.ensure_future(anext(quiet))
+    for _ in range(30):
+        await client.put(b"busy", b"")
+        assert hub.is_lagging
+    assert progress.result().revision >= requested.revision
+    await quiet.close()
 
 
 async def test_progress_is_not_reported_before_a_future_start_revision(cluster: AsyncCluster):

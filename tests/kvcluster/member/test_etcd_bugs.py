@@ -41,7 +41,7 @@ class Watcher:
 
     @property
     def is_synced(self) -> bool:
-        return self.hub.is_synced(self.subscription)
+        return not self.hub.is_lagging and self.hub.has_reached(self.subscription, self.hub.revision)
 
 
 def propose(network: Network, member: Member, op: int, request: Any) -> Any:

@@ -85,6 +85,57 @@ def test_progress_waits_for_the_events_of_a_lagging_hub(bench: Bench):
     assert (progress.watch_id, progress.header.revision) == (-1, 2)
 
 
+def write_without_a_pause(bench: Bench, turns: int) -> None:
+    for _ in range(turns):
+        apply_put(bench)
+        bench.member.background()
+        assert bench.member.hub.is_lagging
+
+
+@pytest.mark.parametrize("key", [b"m", b"quiet"])
+def test_progress_is_reported_although_the_hub_never_stops_lagging(bench: Bench, key: bytes):
+    open_streams(bench, 1, 600)
+    stream = bench.watch()
+    stream.handler.on_message(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=key)).SerializeToString())
+    for _ in range(3):
+        write_without_a_pause(bench, 3)
+        requested_revision = bench.member.hub.revision
+        stream.handler.on_message(PROGRESS)
+        write_without_a_pause(bench, 25)
+        responses = stream.responses()
+        [progress] = [response for response in responses if response.watch_id == -1]
+        assert progress.header.revision >= requested_revision
+        position = responses.index(progress)
+        assert all(
+            event.kv.mod_revision <= progress.header.revision for r in responses[:position] for event in r.events
+        )
+        assert all(event.kv.mod_revision > progress.header.revision for r in responses[position:] for event in r.events)
+
+
+def test_progress_is_not_below_the_creation_of_a_watcher_that_came_during_the_lag(bench: Bench):
+    [stream] = open_streams(bench, 1, 600)
+    apply_put(bench)
+    stream.handler.on_message(PROGRESS)
+    apply_put(bench)
+    stream.handler.on_message(pb.WatchRequest(create_request=pb.WatchCreateRequest(key=b"m")).SerializeToString())
+    bench.turn()
+    assert [response.header.revision for response in stream.responses() if response.watch_id == -1] == [3]
+
+
+def test_periodic_notifications_arrive_although_the_hub_never_stops_lagging(bench: Bench):
+    open_streams(bench, 1, 600)
+    stream = bench.watch()
+    create = pb.WatchCreateRequest(key=b"quiet", progress_notify=True)
+    stream.handler.on_message(pb.WatchRequest(create_request=create).SerializeToString())
+    for _ in range(2):
+        write_without_a_pause(bench, 3)
+        stream.call.sent.clear()
+        bench.member.advance_lease_clock(10)
+        bench.services.follow_lease_clock()
+        write_without_a_pause(bench, 25)
+        assert len(stream.responses()) == 1
+
+
 def test_periodic_notifications_share_a_budget_and_overtake_no_event(bench: Bench):
     streams = open_streams(bench, 10, 300, progress_notify=True)
     bench.member.advance_lease_clock(10)

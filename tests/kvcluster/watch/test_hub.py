@@ -51,6 +51,9 @@ class WatchedStore:
         watcher.subscription = self.hub.subscribe(key, range_end, start, receiver=watcher, **options)
         return watcher
 
+    def is_synced(self, subscription: Subscription) -> bool:
+        return not self.hub.is_lagging and self.hub.has_reached(subscription, self.hub.revision)
+
 
 class Watcher:
     """A receiver that accepts `capacity` deliveries, and then is full.
@@ -129,7 +132,7 @@ def test_a_new_watcher_gets_later_events_only():
     db.put(b"a", b"2")
     db.txn((b"a", None))
     assert watcher.deliveries == [(4, [b"a=2@4"]), (5, [b"a-@5"])]
-    assert db.hub.is_synced(watcher.subscription)
+    assert db.is_synced(watcher.subscription)
 
 
 def test_a_watcher_of_records_shares_them_with_the_store():
@@ -189,7 +192,7 @@ def test_filters_and_prev_kv():
     assert no_delete.deliveries == [(2, [b"a=1@2"]), (3, [b"a=2@3(1)"]), (5, [b"a=3@5"])], (
         "the event of a created key has a prev_kv"
     )
-    assert nothing.deliveries == [] and db.hub.is_synced(nothing.subscription)
+    assert nothing.deliveries == [] and db.is_synced(nothing.subscription)
 
 
 def test_watchers_of_the_same_range_share_one_bytes_object():
@@ -228,10 +231,10 @@ def test_a_watcher_from_an_old_revision_gets_the_history():
     for number in range(4):
         db.put(b"a", b"%d" % number)
     watcher = db.watch(b"a", start=3, prev_kv=True)
-    assert not db.hub.is_synced(watcher.subscription) and not watcher.deliveries
+    assert not db.is_synced(watcher.subscription) and not watcher.deliveries
     assert db.hub.catch_up() is False
     assert watcher.deliveries == [(5, [b"a=1@3(0)", b"a=2@4(1)", b"a=3@5(2)"])]
-    assert db.hub.is_synced(watcher.subscription)
+    assert db.is_synced(watcher.subscription)
     db.put(b"a", b"4")
     assert watcher.deliveries[1] == (6, [b"a=4@6(3)"])
 
@@ -251,11 +254,11 @@ def test_a_watcher_from_a_future_revision_gets_no_earlier_events():
     db = WatchedStore()
     watcher, next_one = db.watch(b"a", start=4), db.watch(b"a", start=2)
     assert watcher.subscription.state is WatcherState.FUTURE and next_one.subscription.state is WatcherState.SYNCED
-    assert not db.hub.is_synced(next_one.subscription), "progress would be reported before the start revision"
+    assert not db.is_synced(next_one.subscription), "progress would be reported before the start revision"
     for number in range(2, 6):
         db.put(b"a", b"%d" % number)
         db.hub.check_invariants()
-        assert db.hub.is_synced(watcher.subscription) == (number >= 4)
+        assert db.is_synced(watcher.subscription) == (number >= 4)
     assert watcher.events == [b"a=4@4", b"a=5@5"]
     assert len(next_one.events) == 4
 
@@ -356,7 +359,7 @@ def test_watchers_at_different_revisions_take_turns():
         db.put(b"a", b"%d" % number)
     watchers = [db.watch(b"a", start=start) for start in (2, 38, 20, 2, 39, 11)]
     rounds = 0
-    while not db.hub.is_synced(watchers[4].subscription):
+    while not db.is_synced(watchers[4].subscription):
         assert db.hub.catch_up()
         rounds += 1
     assert rounds <= 2 * len(watchers), "the watcher has waited for more than two turns of the others"
@@ -375,13 +378,13 @@ def test_a_full_watcher_gets_the_rest_later_without_delaying_others():
         db.put(b"a", b"%d" % number)
         db.hub.check_invariants()
     assert len(slow.deliveries) == 1 and len(fast.deliveries) == 4
-    assert not db.hub.is_synced(slow.subscription)
+    assert not db.is_synced(slow.subscription)
     assert db.hub.catch_up() is False, "the hub tries to serve a watcher that is full"
     slow.capacity = 1
     db.hub.resume(slow.subscription)
     assert db.hub.catch_up() is False
     assert slow.deliveries[1] == (5, [b"a=1@3", b"a=2@4", b"a=3@5"])
-    assert db.hub.is_synced(slow.subscription)
+    assert db.is_synced(slow.subscription)
 
 
 def test_a_watcher_may_be_full_while_it_catches_up():
@@ -570,3 +573,23 @@ def test_count_returns_the_watchers_in_each_state():
         1,
         0,
     ]
+
+
+def test_a_compaction_during_a_lag_cancels_no_watcher_that_fills_up_after_a_large_revision() -> None:
+    db = WatchedStore(turn_cost=2000)
+    db.watch(b"large", b"largf")
+    watchers = [db.watch(b"k", capacity=0) for _ in range(100)]
+    db.txn((b"large1", bytes(STEP_BYTES)), (b"large2", bytes(STEP_BYTES)))
+    db.put(b"k")
+    db.put(b"other")
+    assert db.hub.is_lagging
+    db.store.compact(db.store.revision)
+    while db.hub.catch_up():
+        db.store.compact_step(100)
+
+    for watcher in watchers:
+        watcher.capacity = 1
+        db.hub.resume(watcher.subscription)
+    while db.hub.catch_up():
+        db.hub.check_invariants()
+    assert [len(watcher.deliveries) for watcher in watchers] == [1] * 100

@@ -235,6 +235,18 @@ class HubComparedWithModel(RuleBasedStateMachine):
         for _ in range(times):
             self.hub.catch_up()
 
+    @rule()
+    def request_progress(self) -> None:
+        requested_revision = self.hub.revision
+
+        def report(revision: int) -> None:
+            assert requested_revision <= revision <= self.hub.revision
+            for receiver in self.receivers:
+                if self.hub.has_reached(receiver.subscription, revision):
+                    assert [seen[:3] for seen in receiver.seen] == [seen[:3] for seen in receiver.expected(revision)]
+
+        self.hub.after_delivery(report)
+
     @rule(keys=st.lists(KEYS, max_size=4), back=st.integers(0, 6))
     def receive_snapshot(self, keys: list[bytes], back: int) -> None:
         """The member gets a snapshot of another one that is ahead and has compacted its store."""
@@ -271,7 +283,7 @@ class HubComparedWithModel(RuleBasedStateMachine):
     def watchers_have_seen_their_events(self) -> None:
         self.hub.check_invariants()
         for receiver in [*self.receivers, *self.cancelled_receivers]:
-            if self.hub.is_synced(receiver.subscription):
+            if not self.hub.is_lagging and self.hub.has_reached(receiver.subscription, self.hub.revision):
                 receiver.held_until_tick = 0
                 assert receiver.seen[-1:] == [] or receiver.seen[-1][2] <= self.hub.revision
                 assert [seen[:3] for seen in receiver.seen] == [
@@ -326,6 +338,7 @@ def test_long_random_histories(seed: int, turn_cost: int):
         (3, lambda: len(machine.receivers) > 8 and machine.cancel(random.randrange(4))),
         (6, lambda: machine.compact(random.randrange(8))),
         (4, machine.tick),
+        (8, machine.request_progress),
         (5, lambda: machine.compact_step(random.randint(1, 4))),
         (15, lambda: machine.catch_up(random.randint(1, 3))),
         (

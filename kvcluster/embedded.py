@@ -617,6 +617,7 @@ class EmbeddedWatcher(Watcher):
         self._ticker: asyncio.TimerHandle | None = None
         self._has_received = False
         self._wants_progress = False
+        self._requested_revision = 0  # the hub's revision at the last request for progress
         self._was_interrupted = False
 
     def __aiter__(self) -> EmbeddedWatcher:
@@ -642,6 +643,7 @@ class EmbeddedWatcher(Watcher):
 
     async def request_progress(self) -> None:
         self._wants_progress = True
+        self._requested_revision = 0 if self.member is None else self.member.hub.revision
         self._send_progress()
 
     async def close(self) -> None:
@@ -737,7 +739,9 @@ class EmbeddedWatcher(Watcher):
             if self._queue.is_full or not member.hub.has_reached(subscription, revision):
                 return
             if is_requested:
-                self._wants_progress = False
+                if not self._wants_progress:  # this is a retry of a request that has its response
+                    return
+                self._wants_progress = revision < self._requested_revision
             self._queue.put(([], revision), 1)
             self._next_revision = max(self._next_revision, revision + 1)
 

@@ -306,6 +306,7 @@ class ServerWatchStream:
         elif isinstance(request, int):
             self._cancel(request)
         elif request is Other.PROGRESS:
+            self._requested_revision = self._hub.revision
             self.respond_to_progress_request()
 
     def _create(self, key: bytes, range_end: bytes, options: WatchOptions) -> None:
@@ -383,7 +384,6 @@ class ServerWatchStream:
 
         If a large revision is the reason why not, the service calls this again with each tick. Otherwise clients retry.
         """
-        self._requested_revision = self._hub.revision
         if not self._awaits_hub:
             self._awaits_hub = True
             self._hub.after_delivery(self._on_delivered)

@@ -165,6 +165,24 @@ async def test_progress_is_reported_while_writes_outpace_their_many_watchers(clu
     await quiet.close()
 
 
+async def test_progress_requests_that_wait_for_the_same_lag_share_one_response(cluster: AsyncCluster):
+    client = cluster.client()
+    quiet = await client.watch(b"quiet")
+    hub = cluster.inspect_member(0).hub
+    receiver = SimpleNamespace(deliver=lambda *_: True)
+    for _ in range(40_000):
+        hub.subscribe(b"busy", receiver=receiver)
+
+    await client.put(b"busy", b"")
+    assert hub.is_lagging
+    await quiet.request_progress()
+    await quiet.request_progress()
+    await client.put(b"quiet", b"")
+    assert not (await anext(quiet)).events
+    assert (await anext(quiet)).events
+    await quiet.close()
+
+
 async def test_progress_is_not_reported_before_a_future_start_revision(cluster: AsyncCluster):
     client = cluster.client()
     now = await client.put(b"a", b"1")

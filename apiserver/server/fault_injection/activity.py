@@ -61,8 +61,7 @@ class ClientActivity:
         self._registry = registry
         self._watches = watches
         self._in_flight: set[Request] = set()
-        self._user = ""
-        self._told_s = self._written_s = -inf  # when it last got another client's change, and last began a write
+        self._told_s = self._written_s = -inf  # when it last got a change, and last began a write
         self._active_s = self._changed_s = monotonic()
         self._leases: dict[tuple[str, str], _HeldLease] = {}  # by namespace and name
 
@@ -75,7 +74,6 @@ class ClientActivity:
             is_lease_write = info.group == LEASE_GROUP and info.verb in ("create", "update", "patch")
             return await (self._write_lease(request, serve) if is_lease_write else serve(request))
         self._in_flight.add(request)
-        self._user = request.user.name
         if request.method != "GET":
             self._written_s = monotonic()
         try:
@@ -91,13 +89,12 @@ class ClientActivity:
 
     def _record_delivery(self, revision: int) -> None:
         self._record_change()
-        write = self._registry.writers.find(revision)
-        if revision and (write is None or write[1].user != self._user):
+        if revision:
             self._told_s = self._changed_s
 
     @property
     def since_change_s(self) -> float:
-        """The seconds since a watch of the process was sent a change that another user has made."""
+        """The seconds since a watch of the process was sent a change. Its own count too: a controller reacts to them."""
         return monotonic() - self._told_s
 
     @property

@@ -15,9 +15,9 @@ from urllib.request import urlopen
 RETRY_S = 0.2
 
 
-def redis(*words):
+def redis(*words, timeout_s=10):
     """Sends one command over a new connection, and returns the reply. Raises OSError."""
-    with socket.create_connection((os.environ["DB_HOST"], 6379), timeout=2) as connection:
+    with socket.create_connection((os.environ["DB_HOST"], 6379), timeout=timeout_s) as connection:
         parts = [str(word).encode() for word in words]
         connection.sendall(b"*%d\r\n" % len(parts) + b"".join(b"$%d\r\n%s\r\n" % (len(part), part) for part in parts))
         with connection.makefile("rb") as replies:
@@ -39,7 +39,7 @@ def read_reply(replies):
 def retry(*words):
     while True:
         try:
-            return redis(*words)
+            return redis(*words, timeout_s=2)
         except OSError as error:
             print(f"ERROR cannot reach the database: {error}", flush=True)
             time.sleep(RETRY_S)

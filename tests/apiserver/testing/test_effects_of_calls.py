@@ -318,6 +318,8 @@ for event in pykube.ConfigMap.objects(api).filter(selector="app=blog").watch():
     if data.get("seen") != data["size"]:
         time.sleep(0.05)
         event.object.patch({"data": {"seen": data["size"]}})
+    else:
+        pykube.ConfigMap(api, {"metadata": {"name": f"done-{data['size']}"}}).create()
 """
 BLOG = {
     "apiVersion": "v1",
@@ -333,15 +335,16 @@ def is_small(blog):
 
 @pytest.mark.integration
 @pytest.mark.parametrize("clock", CLOCKS)
-def test_a_wait_that_is_true_is_checked_again_after_the_operator_has_reacted(clock):
+def test_a_wait_that_is_true_is_checked_again_after_the_operator_has_reacted(clock, monkeypatch):
     with LocalCluster(time=clock, apply=[BLOG]) as kube, kube.run_operator([sys.executable, "-c", OPERATOR]):
         kube.wait("configmap/blog", is_small, timeout_s=WAIT_S)
         with kube.hang(verb="patch", resource="configmaps", user_agent="pykube*") as fault:
             kube.patch("configmap/blog", {"data": {"size": "3"}})
             fault.wait(timeout_s=WAIT_S)
             kube.wait("configmap/blog", is_small, timeout_s=0)
-        kube.wait("configmap/blog", lambda blog: blog["data"]["seen"] == "3", timeout_s=WAIT_S)
+        kube.wait("configmap/done-3", bool, timeout_s=WAIT_S)
 
+        monkeypatch.setattr("apiserver.testing.local_backend.pending_reactions.MAX_WAIT_S", WAIT_S)
         kube.patch("configmap/blog", {"data": {"size": "2"}})
         with pytest.raises(TimeoutError):
             kube.wait("configmap/blog", lambda blog: blog["data"]["seen"] == "3", timeout_s=0)

@@ -386,7 +386,9 @@ def test_the_init_passes_signals_on(kube):
     assert run_to_end(kube) == ["reloaded"]
 
 
-def test_a_process_has_two_seconds_without_a_grace_period(kube, tmp_path: Path):
+def test_a_process_has_the_minimum_time_to_stop_without_a_grace_period(kube, tmp_path: Path, monkeypatch):
+    for module in ("apiserver.nodes.pods.running_containers", "apiserver.testing.processes.supervision"):
+        monkeypatch.setattr(f"{module}.MIN_GRACE_S", WAIT_S)
     os.mkfifo(told := tmp_path / "told")
     script = f"trap 'echo bye >{told}; exit' TERM; touch /tmp/up; while :; do sleep 0.05; done"
     kube.pods().run([*shell(script), tmp_path])

@@ -19,9 +19,9 @@ from tests.helpers.waiting import WAIT_S
 PYTHON = [*PROGRAM[:3], "-c"]
 LATE_READER = """
 import socket
-probe, listener = socket.create_server(("", 8080)), socket.create_server(("", 9000))
+listener, report, probe = (socket.create_server(("", port)) for port in (9000, 9001, 8080))
 connection = listener.accept()[0]
-socket.create_server(("", 9001)).accept()[0].sendall(str(len(connection.makefile("rb").read())).encode())
+report.accept()[0].sendall(str(len(connection.makefile("rb").read())).encode())
 """
 SENDER = """
 import socket, sys

@@ -162,7 +162,8 @@ class WatchCache:
         self._oldest = 0  # the ring has all changes after this revision
         self._listed_revision = 0
         self._listing: asyncio.Task[None] | None = None
-        self._is_flush_scheduled = False
+        self._flush_timer: asyncio.TimerHandle | None = None
+        self._flush_due_s = 0.0
         self._held: list[Event] | None = None  # changes that arrive while the objects are listed
         self._written: dict[bytes, Stored] = {}
         self._expected: dict[bytes, tuple[bytes, Object]] = {}  # values that are being written, and their objects
@@ -641,6 +642,7 @@ class WatchCache:
         """Removes a watch. It is idempotent, and safe for a terminated watch."""
         group = subscriber.group
         group.remove(subscriber)
+        subscriber.waiting = None  # their delivery would fail, and count the client as too slow
         subscriber.terminate()
         self.watches.remove_if_empty(group)
 
@@ -746,12 +748,17 @@ class WatchCache:
         loop = asyncio.get_running_loop()
         self.events_sent += self.watches.flush(loop.time())
         next_s = self.watches.next_flush_s()
-        if next_s is not None and not self._is_flush_scheduled:
-            self._is_flush_scheduled = True
-            loop.call_at(max(next_s, loop.time()), self._run_scheduled_flush)
+        if next_s is None:
+            return
+        due_s = max(next_s, loop.time())
+        if self._flush_timer is not None:
+            if self._flush_due_s <= due_s:
+                return
+            self._flush_timer.cancel()  # it belongs to a group with a longer delay
+        self._flush_timer, self._flush_due_s = loop.call_at(due_s, self._run_scheduled_flush), due_s
 
     def _run_scheduled_flush(self) -> None:
-        self._is_flush_scheduled = False
+        self._flush_timer = None
         self.flush()
 
 

@@ -96,3 +96,33 @@ async def test_a_bookmark_or_the_end_of_a_watch_overtakes_no_line():
     second.terminate()
     groups.flush(0)
     assert received == [[b"ab"], [b"ab", None]]
+
+
+async def subscribe_to_configmaps(http: Http, selector: str, count: int, deliver) -> tuple:
+    """Returns the watch cache, and `count` watches of one group."""
+    cache = await http.server.registry.cache(http.server.registry.catalog.find("", "v1", "configmaps"))
+    group = cache.watches.join(selector, None, watches.JsonRender())
+    subscribers = [watches.Subscriber(watches.WatchCacheLimits(), group, 0, is_first=False) for _ in range(count)]
+    for subscriber in subscribers:
+        group.members[subscriber] = None
+        subscriber.attach(deliver, lambda error: None)
+    return cache, subscribers
+
+
+async def test_lines_that_wait_are_not_delayed_by_the_batching_of_another_group(http: Http):
+    received = []
+    cache, [delayed] = await subscribe_to_configmaps(http, "delayed", 1, lambda lines: True)
+    delayed.group.next_flush_s = asyncio.get_running_loop().time() + 3600
+    await http.create("a")
+    await until(lambda: cache.watches.published)
+    await subscribe_to_configmaps(http, "large", 3 * LIMIT, lambda lines: not received.append(lines))
+    await http.create("b")
+    await until(lambda: len(received) == 3 * LIMIT)
+
+
+async def test_a_client_that_leaves_while_its_lines_wait_is_not_counted_as_too_slow(http: Http):
+    cache, [subscriber] = await subscribe_to_configmaps(http, "all", 1, lambda lines: False)
+    subscriber.group._pending.append(b"a")
+    subscriber.group.flush(max_deliveries=0)
+    cache.unsubscribe(subscriber)
+    assert cache.watches.dropped == 0

@@ -16,11 +16,11 @@ def compare_sweeps_text(name_a: str, a: SweepReport, name_b: str, b: SweepReport
 
 
 def _build_plan(curve: Curve, load: float) -> Plan:
-    """Returns the plan that a step with this load would have had, from that of the first step."""
-    first = curve.steps[0]
-    if curve.sweep.vary == "load":  # the model of the first step is already scaled
-        load /= first.load
-    return build_step_plan(first.result.plan, curve.sweep, load)
+    """Returns the plan that a step with this load would have had, from that of the nearest step."""
+    nearest = min(curve.steps, key=lambda step: abs(step.load - load))
+    if curve.sweep.vary == "load":  # the model of that step is already scaled
+        load /= nearest.load
+    return build_step_plan(nearest.result.plan, curve.sweep, load)
 
 
 def _describe_ratio(a: SweepReport, b: SweepReport) -> str:
@@ -35,7 +35,9 @@ def _describe_ratio(a: SweepReport, b: SweepReport) -> str:
         return "No ratio: a sweep sustained no step."
 
     # The plans of two steps with the same load differ only in the settings that the user chose.
-    load = max(curve_a.knee, curve_b.knee)
+    # A load that both sweeps have run is best, because scaling a model rounds its counts.
+    common_loads = {step.load for step in curve_a.steps} & {step.load for step in curve_b.steps}
+    load = max(common_loads, default=max(curve_a.knee, curve_b.knee))
     try:
         plans = [_build_plan(curve, load) for curve in (curve_a, curve_b)]
     except PlanError:  # for example, the watchers of one sweep cannot be divided into the streams of the other

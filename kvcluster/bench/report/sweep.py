@@ -22,6 +22,7 @@ from kvcluster.bench.report.scenario import describe_violations
 from kvcluster.bench.result import Result
 from kvcluster.bench.sweep import Curve, Step
 from kvcluster.harness.claims import Claim, Outcome, derive_outcome
+from kvcluster.support.terminal import sanitize_line
 from kvcluster.support.wording import pluralize
 
 COLUMN_WIDTH = 11
@@ -209,7 +210,8 @@ def build_sweep_text(report: SweepReport) -> str:
     lines = [f"Highest sustainable load with {' and '.join(report.slo)} ({describe_workload(report)}):"]
     for name, curve in report.curves:
         group = curve.failing_group if report.vary == "load" else None
-        lines.append(f"  {name}: {format_knee(report, curve)}" + (f"; the group {group} fails first" if group else ""))
+        blame = f"; the group {sanitize_line(group)} fails first" if group else ""
+        lines.append(f"  {name}: {format_knee(report, curve)}{blame}")
         lines += [f"    {line}" for line in _explain_knee(report, curve)]
         lines += [f"    {claim}" for claim in curve.claims]
     return "\n".join([*lines, *describe_sweep_host(report)]) + "\n"

@@ -6,6 +6,7 @@ from kvcluster.bench.measurements import HEALTHY_EVENTS, READS, SLOW_EVENTS, WAT
 from kvcluster.bench.metrics import format_number
 from kvcluster.bench.recorder import EVENT_SERIES
 from kvcluster.bench.result import Result
+from kvcluster.support.terminal import sanitize_line
 
 Table = list[tuple[str, ...]]
 
@@ -60,5 +61,5 @@ def group_table(watch: WatchResult) -> Table:
         name = f"{group.name} (slow or disconnected)" if group.is_slow else group.name
         latency = group.latency_ms
         latencies = [format_number(latency[rank]) if latency else "–" for rank in ("p50", "p99", "max")]
-        table.append((name, *(f"{group[column]:,}" for column in counted), *latencies))
+        table.append((sanitize_line(name), *(f"{group[column]:,}" for column in counted), *latencies))
     return table

@@ -96,7 +96,9 @@ def build_search(plan: Plan, sweep: Sweep) -> Search:
     elif sweep.vary == "val-size" and plan.workload != "lease" and not plan.range_key:
         planned = plan.val_size
     elif sweep.vary == "watchers" and plan.workload in WATCH_WORKLOADS and plan.build_model().watchers:
-        planned, granularity = count_watchers(plan), _watchers_per_stream(plan)
+        planned = count_watchers(plan)
+        if plan.model is None:  # the last stream of a model's group may have fewer watchers
+            granularity = _watchers_per_stream(plan)
     else:
         raise PlanError(f"the workload {plan.workload} has no {sweep.vary} to vary")
     maximum = sweep.maximum or max(default_maximum, sweep.start, planned)

@@ -27,6 +27,7 @@ from kvcluster.bench.result import Result
 from kvcluster.bench.sweep.search import Verdict
 from kvcluster.bench.sweep.settings import offered_rate
 from kvcluster.harness.claims import Claim, Outcome
+from kvcluster.support.terminal import sanitize_line
 from kvcluster.support.wording import pluralize
 
 WATCH_ERRORS = {
@@ -74,7 +75,7 @@ class _Miss(NamedTuple):
     group: str = ""
 
     def __str__(self) -> str:
-        owner = f" of the group {self.group}" if self.group else ""
+        owner = f" of the group {sanitize_line(self.group)}" if self.group else ""
         return f"{self.limit.metric}{owner} is {format_number(self.value)}"
 
 
@@ -172,11 +173,19 @@ def _find_elections(result: Result) -> list[str]:
     return ["the leader changed"] if elections > transfers else []
 
 
+def _has_lost_the_term(result: Result) -> bool:
+    """Returns whether the store told its Raft term before the step, but not afterward, as may happen under overload."""
+    terms = result.raft_terms
+    return terms is not None and terms.before is not None and terms.elections is None
+
+
 def _find_misses(result: Result, slo: Sequence[FailCondition], *, judges_groups: bool) -> list[_Miss]:
     metrics = metrics_of(result)
     groups = result.watch.groups if result.watch and judges_groups else []
     misses = []
     for limit in slo:
+        if limit.metric == "elections" and _has_lost_the_term(result):
+            continue
         if limit.metric not in metrics:
             raise PlanError(f"--slo '{limit}': this run has no {limit.metric}")
         if miss := _find_slowest_group(groups, limit):
@@ -215,6 +224,8 @@ def _find_inconclusive_reason(
         unproven = [claim for claim in result.claims if claim.outcome is not Outcome.PASSED]
         if unproven:
             return explain_claim(unproven[0])
+        if _has_lost_the_term(result):
+            return "it is unknown whether the leader changed"
         for limit in slo:
             if doubts := find_doubts_about_limit(limit.metric, result, is_met_upper_limit=True):
                 return f"{limit} is true, but {' and '.join(doubts)}"

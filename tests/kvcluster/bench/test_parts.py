@@ -33,7 +33,8 @@ from kvcluster.bench.metrics import metrics_of
 from kvcluster.bench.report import SweepReport, build_sweep_text, build_text, encode_json
 from kvcluster.bench.report.compare_sweeps import compare_sweeps_text
 from kvcluster.bench.report.files import read_sweep
-from kvcluster.bench.sweep.settings import build_search, build_step_plan
+from kvcluster.bench.sweep.settings import build_search, build_step_plan, parse_slo
+from kvcluster.bench.sweep.steps import evaluate_step
 from kvcluster.client import connect, prefix_end
 from kvcluster.wire.method import ServiceCall
 from tests.helpers.waiting import WAIT_S
@@ -224,7 +225,7 @@ def test_a_sweep_that_cannot_change_the_load_is_rejected(tmp_path: Path):
         Sweep(start=2.5)
 
 
-async def sweep_load(plan: Plan, capacity: float, **above_capacity: Any) -> SweepReport:
+async def sweep_load(plan: Plan, capacity: float, sweep: Sweep | None = None, **above_capacity: Any) -> SweepReport:
     """Above its capacity, the server is slow for the small group only, unless the test names another failure."""
 
     async def run(step: Plan) -> Result:
@@ -236,7 +237,7 @@ async def sweep_load(plan: Plan, capacity: float, **above_capacity: Any) -> Swee
         ]
         return make_result(step, groups=groups, **(above_capacity if is_overloaded else {}))
 
-    sweep = Sweep(vary="load")
+    sweep = sweep or Sweep(vary="load")
     curve = await run_sweep(plan, sweep, run=run)
     return SweepReport(workload="watch", vary="load", slo=sweep.slo, curves=[("etcd", curve)])
 
@@ -250,6 +251,29 @@ async def test_a_sweep_answers_with_a_factor_and_the_group_that_fails_first(tmp_
     (tmp_path / "sweep.json").write_bytes(json.dumps(report.to_json()).encode())
     saved = read_sweep(tmp_path / "sweep.json")
     assert compare_sweeps_text("a", report, "b", saved).endswith("The second knee is 1.00 times the first.\n")
+
+
+async def test_sweeps_of_one_file_are_compared_although_they_start_at_different_factors(tmp_path: Path):
+    plan = plan_of(tmp_path, PRODUCTION)
+    a, b = [await sweep_load(plan, 2, Sweep(vary="load", start=start)) for start in (1, 0.5)]
+    assert compare_sweeps_text("a", a, "b", b).endswith("The second knee is 1.00 times the first.\n")
+
+
+@pytest.mark.parametrize("slo", ["p99_ms < 100", "elections == 0"])
+def test_a_step_after_which_the_term_is_unknown_is_inconclusive(slo: str):
+    result = make_result(Plan(workload="watch", rate=10, duration_s=1), raft_terms=RaftTerms(before=2, ready=2))
+    step = evaluate_step(10, result, [parse_slo(slo)])
+    assert (step.verdict, step.reasons) == ("inconclusive", ["it is unknown whether the leader changed"])
+
+
+def test_a_sweep_of_watchers_starts_at_a_count_that_is_no_multiple_of_the_streams(tmp_path: Path):
+    plan = plan_of(tmp_path, "writers: [{rate: 5}]\nwatchers: [{count: 1950, per_stream: 16}]")
+    assert build_search(plan, Sweep(vary="watchers")).start == 1950
+
+
+def test_the_name_of_a_group_cannot_add_a_line_to_the_report():
+    groups = [GroupResult(name=name, watchers=1, delivered=1, expected=1) for name in ("a", "b\nforged")]
+    assert "\nforged" not in build_text(make_result(Plan(workload="watch", rate=1, duration_s=1), groups=groups))
 
 
 async def test_a_step_that_deposes_the_leader_fails_and_blames_no_group(tmp_path: Path):

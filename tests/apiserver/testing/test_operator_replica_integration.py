@@ -231,6 +231,19 @@ def test_a_wait_after_a_failed_restart_says_so(kube: LocalCluster):
             kube.wait("secret/blog", timeout_s=0.05)
 
 
+def test_an_image_that_runs_as_root_does_not_keep_the_operator_from_its_pods(start: Start):
+    kube = start(time="manual")
+    containers = [build_containers("one")[0] | {"image": "python:3"}]
+    install(kube, containers=containers, securityContext={"runAsNonRoot": True})
+    with kube.run_operator(command()) as operator:
+        old = operator.pod
+        kube.settle()
+        assert kube.get(f"pod/{old}")["status"]["phase"] == "Running"
+        kube.patch(DEPLOYMENT, {"spec": {"template": {"metadata": {"annotations": {"version": "two"}}}}})
+        kube.advance(minutes=1)
+        assert list_pods(kube) == [operator.pod] != [old]
+
+
 def test_a_rollout_whose_pod_cannot_run_leaves_the_old_process(kube: LocalCluster):
     install(kube)
     with kube.run_operator(command()) as operator:

@@ -87,7 +87,7 @@ def _read_processes(directory: str) -> dict[int, Process]:
 def read_process(pid: int, directory: str = "/proc") -> Process | None:
     """Returns the parent and the usage of a process or thread; None if it has exited. Source: proc_pid_stat(5)."""
     try:
-        with open(f"{directory}/{pid}/stat") as file:
+        with open(f"{directory}/{pid}/stat", errors="replace") as file:  # the kernel may cut a name within a character
             fields = file.read().rpartition(")")[2].split()
     except OSError:
         return None

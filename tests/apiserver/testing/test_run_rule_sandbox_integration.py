@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from apiserver import LocalCluster, SimulationError
-from apiserver.sandbox import host_pod
+from apiserver.sandbox import host_pod, usage
 from apiserver.testing.access import backend_of
 from apiserver.testing.processes import toolchains
 from kvcluster.support.process.interpreter import CODE_DIR
@@ -302,6 +302,14 @@ def test_files_path_and_user_stand_for_the_image(kube, project: Path, tmp_path: 
     assert (project / "work.py").exists()
 
 
+def test_a_late_rule_ends_the_backoff_of_an_image_that_runs_as_root():
+    with LocalCluster(time="manual") as kube:
+        kube.apply(pod(containers=[container(image="python:3")], securityContext={"runAsNonRoot": True}))
+        assert "image will run as root" in str(kube.get("pod/p")["status"])
+        kube.pods().run(["sleep", "600"])
+        kube.wait("pod/p", "Ready", timeout_s=WAIT_S)
+
+
 def test_the_user_of_the_image_must_satisfy_run_as_non_root(kube):
     kube.pods().run(["true"], user="root", optional=True)
     kube.apply(pod(securityContext={"runAsNonRoot": True}))
@@ -433,6 +441,12 @@ def test_a_memory_limit_is_a_warning(kube):
     kube.pods().run([sys.executable, "-S", "-c", "import time; data = b'x' * (64 << 20); time.sleep(600)"])
     with pytest.raises(SimulationError, match="exceeded its memory limit"):
         run_to_end(kube, container(resources={"limits": {"memory": "32Mi"}}))
+
+
+def test_the_usage_of_a_process_is_read_although_its_name_is_cut_within_a_character(tmp_path: Path):
+    (program := tmp_path / "обработчик").symlink_to(sys.executable)
+    with subprocess.Popen([program, "-S", "-c", "import os; os.read(0, 1)"], stdin=subprocess.PIPE) as process:
+        assert usage.read_process(process.pid) is not None
 
 
 def test_the_hooks_and_exec_probes_of_an_operator_run_once(kube, tmp_path: Path):

@@ -293,13 +293,12 @@ class LoopThread:
         self._blocked_callers.add(caller)
         try:
             self._send_call(loop, function, arguments, options, caller.follow)
-            try:
-                while not caller.gate.acquire(timeout=PROBE_S):
-                    self._check_not_blocked()
-            except BaseException:
-                with suppress(RuntimeError):  # the loop has just closed
-                    loop.call_soon_threadsafe(self._cancel_call, caller)
-                raise
+            while not caller.gate.acquire(timeout=PROBE_S):
+                self._check_not_blocked()
+        except BaseException:
+            with suppress(RuntimeError):  # the loop has just closed
+                loop.call_soon_threadsafe(self._cancel_call, caller)
+            raise
         finally:
             self._blocked_callers.discard(caller)
 
@@ -312,7 +311,8 @@ class LoopThread:
 
     def _cancel_call(self, caller: _BlockedCaller) -> None:
         task = caller.task
-        assert task is not None
+        if task is None:  # the interrupt came before the call was sent
+            return
         if task in self._calls:
             task.cancel()
         else:  # after its first step, so that a call that cleans up has at least begun

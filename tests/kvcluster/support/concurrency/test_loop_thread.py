@@ -6,6 +6,7 @@ import asyncio
 import concurrent.futures
 import gc
 import sys
+import threading
 from collections.abc import Callable
 from typing import Any
 
@@ -98,3 +99,31 @@ def test_a_call_that_exits_in_its_first_step_reaches_its_caller(is_eager: bool):
     with pytest.raises(SystemExit):
         thread.run(sys.exit)
     thread.stop()
+
+
+@pytest.mark.parametrize("is_sent", [False, True], ids=["before", "after"])
+def test_ctrl_c_while_a_call_is_sent_leaves_no_call_running(monkeypatch: pytest.MonkeyPatch, is_sent: bool):
+    thread = LoopThread("test")
+    loop, has_ended = thread.start(), threading.Event()
+    send = loop.call_soon_threadsafe
+
+    def interrupt(*arguments):
+        monkeypatch.undo()
+        if is_sent:
+            send(*arguments)
+        raise KeyboardInterrupt
+
+    async def wait_forever() -> None:
+        try:
+            await asyncio.Event().wait()
+        finally:
+            has_ended.set()
+
+    monkeypatch.setattr(loop, "call_soon_threadsafe", interrupt)
+    try:
+        with pytest.raises(KeyboardInterrupt):
+            thread.run(wait_forever)
+        assert thread.run(lambda: "usable") == "usable"
+        assert has_ended.wait(WAIT_S if is_sent else 0) == is_sent
+    finally:
+        thread.stop()

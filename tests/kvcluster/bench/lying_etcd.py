@@ -141,7 +141,11 @@ class _Handler(grpc.GenericRpcHandler):
         async def forward(request: bytes, context: Any) -> bytes:
             if isinstance(self._liar, ListLiar) and MARK in request:  # it writes a value
                 await self._liar.hold_write()
-            response = await self._channel.unary_unary(details.method)(request)
+            try:
+                call = self._channel.unary_unary(details.method)(request)
+            except grpc.aio.UsageError:  # a handler may begin after the stop of the proxy has closed the channel
+                return b""
+            response = await call
             if isinstance(self._liar, ListLiar) and details.method.endswith("/Range") and _is_list(request):
                 return _lie_about_list(self._liar, pb.RangeResponse.FromString(response))
             return response
@@ -151,9 +155,12 @@ class _Handler(grpc.GenericRpcHandler):
         return grpc.unary_unary_rpc_method_handler(forward)
 
     async def _watch(self, requests: AsyncIterator[bytes], context: Any) -> AsyncIterator[Any]:
-        watch = self._channel.stream_stream("/etcdserverpb.Watch/Watch", None, pb.WatchResponse.FromString)
+        try:
+            call = self._channel.stream_stream("/etcdserverpb.Watch/Watch", None, pb.WatchResponse.FromString)(requests)
+        except grpc.aio.UsageError:  # as in `forward`
+            return
         victim_id = None
-        async for response in watch(requests):
+        async for response in call:
             if response.created:
                 if self._watchers_before_victim == 0:
                     victim_id = response.watch_id

@@ -94,7 +94,10 @@ class ClientActivity:
 
     @property
     def since_change_s(self) -> float:
-        """The seconds since a watch of the process was sent a change. Its own count too: a controller reacts to them."""
+        """The seconds since a watch of the process was sent a change.
+
+        The process's own changes count too, because a controller reacts to them.
+        """
         return monotonic() - self._told_s
 
     @property

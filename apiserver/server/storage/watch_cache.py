@@ -642,7 +642,8 @@ class WatchCache:
         """Removes a watch. It is idempotent, and safe for a terminated watch."""
         group = subscriber.group
         group.remove(subscriber)
-        subscriber.waiting = None  # their delivery would fail, and count the client as too slow
+        # The client has left. A delivery of its waiting lines would fail, and would count the client as too slow.
+        subscriber.waiting = None
         subscriber.terminate()
         self.watches.remove_if_empty(group)
 

@@ -174,7 +174,7 @@ def _find_elections(result: Result) -> list[str]:
 
 
 def _has_lost_the_term(result: Result) -> bool:
-    """Returns whether the store told its Raft term before the step, but not afterward, as may happen under overload."""
+    """Returns whether the Raft term was known before the step, but not after it. An overloaded store may not report it."""
     terms = result.raft_terms
     return terms is not None and terms.before is not None and terms.elections is None
 

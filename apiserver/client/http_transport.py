@@ -210,7 +210,9 @@ class HttpTransport:
         with self._handling_failure(method, path):
             response = await self._send(method, self._build_url(path, query), headers, body, self._request_timeout)
             async with response:
-                chunks = [chunk async for chunk in _read_chunks(response, self._silence)]
+                chunks = [await _read_chunk(response, self._silence)]
+                while not response.content.at_eof():
+                    chunks.append(await _read_chunk(response, self._silence))
         received = response.headers.copy()
         if "Warning" in received:  # kube-apiserver sends one header per warning
             received["Warning"] = ", ".join(received.getall("Warning"))
@@ -289,17 +291,17 @@ class HttpTransport:
     ) -> aiohttp.ClientResponse:
         """Returns when the headers of the response have arrived, which is due within `due_s`."""
         used = await self._credentials.get()
-        async with self._silence.waiting(self._silence.tick_after(due_s)):
-            response = await self._ensure_session().request(
-                method,
-                url,
-                headers=_add_credentials(headers, used),
-                data=body or None,
-                ssl=used.ssl_context or True,
-                proxy=self._http_proxy_url,
-                timeout=timeout,
-                allow_redirects=False,
-            )
+        sending = self._ensure_session().request(
+            method,
+            url,
+            headers=_add_credentials(headers, used),
+            data=body or None,
+            ssl=used.ssl_context or True,
+            proxy=self._http_proxy_url,
+            timeout=timeout,
+            allow_redirects=False,
+        )
+        response = await self._silence.wait(sending, self._silence.tick_after(due_s))
         if any(name.lower() == "authorization" for name, _ in headers):
             return response
         try:
@@ -394,26 +396,28 @@ class _HttpStream:
 
     async def __aiter__(self) -> AsyncIterator[bytes]:
         try:
-            async for line in split_lines(_read_chunks(self._response, self._silence, self._due_tick)):
+            async for line in split_lines(self._read_chunks()):
                 yield line
         except (TimeoutError, aiohttp.ClientError, OSError) as error:
             self._response.close()
             raise ServerUnreachableError(f"the response was interrupted: {_describe_error(error)}") from error
 
+    async def _read_chunks(self) -> AsyncIterator[bytes]:
+        while True:
+            yield await _read_chunk(self._response, self._silence, self._due_tick)
+            if self._response.content.at_eof():
+                return
+
     async def close(self) -> None:
         self._response.close()
 
 
-async def _read_chunks(
-    response: aiohttp.ClientResponse, silence: SilenceDetector, due_tick: float = math.inf
-) -> AsyncIterator[bytes]:
-    """Yields the body as it arrives. The time that the caller spends on a chunk does not count as silence."""
-    while True:
-        async with silence.waiting(due_tick):
-            chunk = await response.content.readany()
-        yield chunk
-        if response.content.at_eof():
-            return
+async def _read_chunk(response: aiohttp.ClientResponse, silence: SilenceDetector, due_tick: float = math.inf) -> bytes:
+    """Returns the next bytes of the body. The time between two calls does not count as silence."""
+    content = response.content
+    if content.is_eof():  # the whole body has arrived, as a small one does together with its headers
+        return await content.readany()
+    return await silence.wait(content.readany(), due_tick)
 
 
 def _describe_error(error: BaseException) -> str:

@@ -14,8 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import math
-from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
 from kvcluster.support.timing.timers import TimerClock, TimerHandle
@@ -53,11 +52,11 @@ class SilenceDetector:
         """Returns the tick at which this many seconds from now have passed."""
         return self._ticks + duration_s / self._tick_s
 
-    @asynccontextmanager
-    async def waiting(self, due_tick: float = math.inf) -> AsyncIterator[None]:
-        """Encloses one wait for data.
+    async def wait[T](self, receiving: Awaitable[T], due_tick: float = math.inf) -> T:
+        """Waits for data, and returns the result of `receiving`.
 
         Args:
+            receiving: It is cancelled if its connection is silent.
             due_tick: When the server has to end the response. A later wait still gets the whole grace period, because a
                 slow link or a slow reader may be behind.
 
@@ -70,7 +69,7 @@ class SilenceDetector:
         try:
             async with limit:
                 self._waits[limit] = _Wait(self._ticks, max(due_tick, self._ticks) + GRACE_TICKS)
-                yield
+                return await receiving
         except TimeoutError:
             if limit.expired():
                 raise ConnectionAbortedError("the connection went silent") from None

@@ -20,6 +20,8 @@ from aiohttp.connector import Connection
 
 from kvcluster.support.http_errors import describe_http_error
 
+_Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
+"""It checks a socket with one system call. The default selector needs four, because the kernel has to create it."""
 _SAFE_METHODS = frozenset(("GET", "HEAD", "OPTIONS", "TRACE"))
 """The methods that change nothing (RFC 9110, section 9.2.1). Go's net/http retries the same ones."""
 
@@ -75,7 +77,7 @@ def _is_reusable(transport: asyncio.Transport | None) -> bool:
     if transport is None or transport.is_closing():
         return False
     try:
-        with selectors.DefaultSelector() as selector:
+        with _Selector() as selector:
             selector.register(transport.get_extra_info("socket"), selectors.EVENT_READ)
             return not selector.select(timeout=0)
     except OSError, ValueError:  # the socket below a TLS transport is already closed

@@ -28,7 +28,7 @@ from apiserver.server.storage.indexes import BY_LABELS, BY_NAME, BY_NAMESPACE, I
 from apiserver.server.storage.initial_lists import InitialLists, find_prefix
 from apiserver.server.storage.interning import clear_interned
 from apiserver.server.storage.lag import CacheLag, LaggingRead, PastCaches
-from apiserver.server.storage.long_work import LongWork
+from apiserver.server.storage.long_work import STEP_CHUNK_BYTES, LongWork
 from apiserver.server.storage.object_store import (
     ObjectStore,
     apply_deferred,

@@ -11,6 +11,7 @@ credit they get only single turns, and the list keeps about half of the server. 
 
 Sending a chunk is a step too. Large chunks are cheaper, but a request waits for the whole chunk. So chunks are small only
 beside a few requests: a list that is alone delays nobody, and under a flood, requests mostly wait for each other.
+A list cannot know at first whether it is alone, so it begins with a small chunk, and doubles the size with each further one.
 
 The building of an OpenAPI document follows the same rule as a list.
 
@@ -75,7 +76,7 @@ class LongWork:
         self.waiting_requests = 0
         self.paused_tasks = 0
         self._credit = 0.0  # in steps; negative if requests have had more than their share
-        self._steps_in_turn = 0
+        self._steps_in_turn = 0.0
         self._small_chunks_left = 0
         self._responses = 0
 
@@ -105,10 +106,10 @@ class LongWork:
         """Records a step, or a share of one. It is for code that produces chunks, whose sender calls `give_way`."""
         self._credit = min(self._credit + share, MAX_CREDIT)
 
-    async def finish_step(self) -> None:
-        """Records a step that has sent nothing, and gives way. Under a flood, several such steps share a turn."""
-        self.count_step()
-        self._steps_in_turn += 1
+    async def finish_step(self, share: float = 1.0) -> None:
+        """Records a step that has sent nothing, or a share of one, and gives way. Under a flood, several steps share a turn."""
+        self.count_step(share)
+        self._steps_in_turn += share
         if self._credit >= MIN_CREDIT or self._steps_in_turn >= MAX_STEPS_PER_TURN:
             await self.give_way()
 

@@ -16,7 +16,7 @@ from typing import NamedTuple, Protocol
 
 from apiserver.objects.meta import offload
 from apiserver.server.http.encoding.compression import GZIP_HEADER, GzipTrailer, create_compressor, deflate_chunk
-from apiserver.server.storage import EncodedLines, LongWork, SharedChunks, Stored, end_of_chunk
+from apiserver.server.storage import STEP_CHUNK_BYTES, EncodedLines, LongWork, SharedChunks, Stored, end_of_chunk
 
 CHUNKED_LIST_BYTES = 1024 * 1024
 """The size of the stored objects above which a list is sent in chunks.
@@ -86,11 +86,12 @@ class ChunkedList:
         items = self._items
         shared = self._shared
         start = 0
+        usual_bytes = min(STEP_CHUNK_BYTES, encoding.chunk_bytes)
         while start < len(items):
             chunk_and_end = None if shared is None else shared.find((self._key, start))
             is_cached = chunk_and_end is not None
             if chunk_and_end is None:
-                chunk_bytes = self._long_work.choose_chunk_bytes(encoding.chunk_bytes)
+                chunk_bytes = self._long_work.choose_chunk_bytes(usual_bytes)
                 end = end_of_chunk(items, start, chunk_bytes, encoding.is_slow, encoding.measure)
                 chunk = await encoding.encode(items[start:end])
                 chunk_and_end = (encoding.separator + chunk if start else chunk), end
@@ -100,6 +101,7 @@ class ChunkedList:
             self._long_work.count_step()
             yield chunk, range(start, end), is_cached
             start = end
+            usual_bytes = min(2 * usual_bytes, encoding.chunk_bytes)
 
     def attach(self, sink: _StreamSink) -> None:
         sink.finish()

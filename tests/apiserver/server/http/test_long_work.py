@@ -103,6 +103,19 @@ async def test_chunks_are_small_only_beside_a_few_requests(
     assert (max(sizes) <= STEP_CHUNK_BYTES) == is_small
 
 
+async def test_a_list_begins_with_a_small_chunk_because_a_request_may_be_on_its_way(http: Http) -> None:
+    for number in range(OBJECTS):
+        await http.create(f"a{number}", text="x" * OBJECT_BYTES)
+
+    sizes = []
+    with patch.object(ServerState, "count_large_write", lambda _, size_bytes: sizes.append(size_bytes)):
+        async with http.session.get(http.url + CONFIGMAPS, headers={"Accept-Encoding": "identity"}) as response:
+            assert len((await response.json())["items"]) == OBJECTS
+    chunk_sizes = [size for size in sizes if size > OBJECT_BYTES]
+    assert chunk_sizes[0] <= STEP_CHUNK_BYTES
+    assert len(chunk_sizes) <= 5, "the chunks of a list that is alone must grow quickly"
+
+
 def test_chunks_are_large_again_some_time_after_the_last_request() -> None:
     long_work, usual_bytes = LongWork(), 10 * STEP_CHUNK_BYTES
     long_work.count_response(500)

@@ -20,8 +20,8 @@ from aiohttp.connector import Connection
 
 from kvcluster.support.http_errors import describe_http_error
 
-_Selector = getattr(selectors, "PollSelector", selectors.SelectSelector)
-"""It checks a socket with one system call. The default selector needs four, because the kernel has to create it."""
+_Selector = getattr(selectors, "PollSelector", selectors.DefaultSelector)
+"""`poll` checks a socket with one system call. The default selector needs four, because the kernel has to create it."""
 _SAFE_METHODS = frozenset(("GET", "HEAD", "OPTIONS", "TRACE"))
 """The methods that change nothing (RFC 9110, section 9.2.1). Go's net/http retries the same ones."""
 

@@ -9,9 +9,9 @@ So between two steps, the list sits out turns until the waiting requests have fi
 Under a flood, requests are always waiting. So each step earns them a credit, which they use up as they finish. Without
 credit they get only single turns, and the list keeps about half of the server. The rule only counts; it reads no clock.
 
-Sending a chunk is a step too. Large chunks are cheaper, but a request waits for the whole chunk. So chunks are small only
+Sending a chunk is a step too. Large chunks are cheaper, but a request waits for the whole chunk. So chunks stay small only
 beside a few requests: a list that is alone delays nobody, and under a flood, requests mostly wait for each other.
-A list cannot know at first whether it is alone, so it begins with a small chunk, and doubles the size with each further one.
+Every list begins with a small chunk, because a request may be on its way. Each further chunk may be twice as large.
 
 The building of an OpenAPI document follows the same rule as a list.
 

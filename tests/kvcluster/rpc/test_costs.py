@@ -88,3 +88,16 @@ def test_a_sort_by_value_decompresses_each_value_once(limit: int) -> None:
         key=b"k", range_end=b"l", limit=limit, sort_target=pb.RangeRequest.VALUE, sort_order=pb.RangeRequest.ASCEND
     )
     assert calls_of(lambda: bench.call("KV/Range", request)).count("unpack") == 64
+
+
+def test_a_transaction_that_reads_many_large_keys_takes_several_turns(bench: Bench) -> None:
+    keys = [b"k%02d" % number for number in range(20)]
+    for key in keys:
+        bench.put(key, key * 40_000)
+    gets = [pb.RequestOp(request_range=pb.RangeRequest(key=key, serializable=True)) for key in keys]
+    call = FakeCall()
+    names = calls_of(lambda: bench.services.methods[TXN].handler(call, pb.TxnRequest(success=gets).SerializeToString()))
+    assert 0 < names.count("key_body") < len(keys)
+    bench.turn()
+    responses = pb.TxnResponse.FromString(call.sent[0]).responses
+    assert [response.response_range.kvs[0].value for response in responses] == [key * 40_000 for key in keys]

@@ -113,7 +113,7 @@ async def test_a_list_begins_with_a_small_chunk_because_a_request_may_be_on_its_
             assert len((await response.json())["items"]) == OBJECTS
     chunk_sizes = [size for size in sizes if size > OBJECT_BYTES]
     assert chunk_sizes[0] <= STEP_CHUNK_BYTES
-    assert len(chunk_sizes) <= 5, "the chunks of a list that is alone must grow quickly"
+    assert len(chunk_sizes) <= OBJECTS // 4, "the chunks of a list that is alone must grow quickly"
 
 
 def test_chunks_are_large_again_some_time_after_the_last_request() -> None:

@@ -52,3 +52,11 @@ def test_a_snapshot_is_complete_even_after_one_that_was_dropped(etcd):
         client.put(b"large", b"x" * 200_000 + b"the end")
         next(client.snapshot())
         assert b"the end" in b"".join(client.snapshot())
+
+
+def test_a_watcher_of_a_namespace_can_request_progress(etcd):
+    with connect(etcd.url) as client, Namespaced(client, b"shop/").watch(b"orders") as watcher:
+        revision = client.put(b"elsewhere", b"1").revision
+        watcher.request_progress()
+        batch = watcher.next(timeout_s=60)
+        assert (list(batch.events), batch.revision) == ([], revision)

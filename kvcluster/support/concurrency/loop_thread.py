@@ -270,8 +270,7 @@ class LoopThread:
                 follow(task)
 
         with self._lock:
-            if self._stopped is not None:  # another thread has begun the stop meanwhile
-                self.start()  # raises the error
+            self.start()  # raises if another thread has begun the stop meanwhile
             # asyncio.run_coroutine_threadsafe is not used: Ctrl-C just before that call would leave a coroutine that is
             # never awaited.
             loop.call_soon_threadsafe(begin)

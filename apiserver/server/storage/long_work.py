@@ -11,7 +11,8 @@ credit they get only single turns, and the list keeps about half of the server. 
 
 Sending a chunk is a step too. Large chunks are cheaper, but a request waits for the whole chunk. So chunks stay small only
 beside a few requests: a list that is alone delays nobody, and under a flood, requests mostly wait for each other.
-Every list begins with a small chunk, because a request may be on its way. Each further chunk may be twice as large.
+A list response always begins with a small chunk, because a request may be about to arrive. The limit on the size then doubles
+with each chunk (http/encoding/chunked_lists.py). The initial events of a watch do not begin in this way.
 
 The building of an OpenAPI document follows the same rule as a list.
 
